@@ -83,6 +83,9 @@ enum Verb {
     /// Run one of the deployments that a benchmark loads in turns.
     #[command(name = redoubt_lab::bench::turns::VERB, hide = true)]
     RunTurns,
+    /// Run one of the deployments of `bench standby`.
+    #[command(name = redoubt_lab::bench::standby::VERB, hide = true)]
+    RunStandby,
     /// Run the round of `bench clients` whose folder is the working directory.
     #[command(name = redoubt_lab::bench::clients::round::VERB, hide = true)]
     RunClientsRound,
@@ -139,6 +142,10 @@ enum BenchVerb {
     Scale(cli::bench_scale::ScaleArgs),
     /// What many groups cost their Sentinels, and how soon they fail over together.
     Groups(cli::bench_groups::GroupsArgs),
+    /// What a standby site costs the site that serves, and how long a switch and a takeover take.
+    ///
+    /// The hosts are network namespaces that the lab makes; nothing it does reaches the machine's network.
+    Standby(cli::bench_standby::StandbyArgs),
     /// What an archive costs a master, how much memory its archiver takes, and how long a moment takes to rebuild.
     Archive(cli::bench_archive::ArchiveArgs),
     /// How long the undo of a recent FLUSHALL takes from a slow bucket, with a day's archive and with a year's.
@@ -185,6 +192,7 @@ impl Verb {
                 | BenchVerb::Size(_)
                 | BenchVerb::Scale(_)
                 | BenchVerb::Groups(_)
+                | BenchVerb::Standby(_)
                 | BenchVerb::Archive(_)
                 | BenchVerb::Undo(_),
             ) => Some("the files of `redoubtctl init` have TLS already"),
@@ -315,6 +323,8 @@ async fn dispatch(verb: Verb) -> Result<()> {
         Verb::Bench(BenchVerb::Size(args)) => cli::bench_size::run(args).await,
         Verb::Bench(BenchVerb::Scale(args)) => cli::bench_scale::run(args).await,
         Verb::Bench(BenchVerb::Groups(args)) => cli::bench_groups::run(args).await,
+        Verb::Bench(BenchVerb::Standby(args)) => cli::bench_standby::run(args).await,
+        Verb::RunStandby => redoubt_lab::bench::standby::serve().await,
         Verb::Compare(args) => cli::compare::run(args).await,
         Verb::Figures(args) => cli::figures::run(args).await,
         Verb::RunTurns => redoubt_lab::bench::turns::serve().await,

@@ -147,3 +147,24 @@ fn hung_masters_cost_no_full_synchronisation_and_need_no_person() {
 fn with_netns_masters_that_are_cut_off_cost_no_full_synchronisation_and_need_no_person() {
     failovers_cost_no_copy("partition");
 }
+
+#[test]
+#[ignore = "takes minutes"]
+fn with_netns_a_standby_is_measured_in_both_modes() {
+    for mode in ["sentinel", "cluster"] {
+        let scratch = crate::scratch();
+        scratch.subdir("run").unwrap();
+        let line = format!("bench standby --mode {mode} --keys 2000 --rate 100 --duration-ms 500 --rounds 1");
+        let samples: Vec<Value> = results(&scratch, &format!("{line} --json run/results.json"));
+        let value = |trial: &str, figure: &str| {
+            let found = samples.iter().find(|sample| sample["trial"] == trial && sample["figure"] == figure);
+            found.and_then(|sample| sample["value"].as_f64())
+        };
+        assert_eq!(value("full synchronisation", "full-synchronisations"), Some(1.0), "{samples:?}");
+        assert_eq!(value("switch", "full-synchronisations"), Some(0.0), "{samples:?}");
+        assert!(
+            value("with a standby", "lag") >= Some(40.0) && value("takeover", "outage").is_some(),
+            "{samples:?}"
+        );
+    }
+}

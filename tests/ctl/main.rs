@@ -23,6 +23,7 @@ mod setup;
 mod shards;
 mod site;
 mod size;
+mod standby;
 mod status;
 mod truth;
 mod turns;

@@ -45,7 +45,10 @@ pub fn keys_of(tag: &str, numbers: std::ops::Range<usize>) -> Vec<String> {
 impl Site {
     pub async fn start(mode: Mode) -> Site {
         let scratch = scratch();
-        let rig = Rig::start(mode, scratch.path()).await.unwrap();
+        Site::on(Rig::start(mode, scratch.path()).await.unwrap(), mode, scratch)
+    }
+
+    pub fn on(rig: Rig, mode: Mode, scratch: Scratch) -> Site {
         Site { rig, mode, written: 0, links: HashMap::new(), story: String::new(), scratch }
     }
 

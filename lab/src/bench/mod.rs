@@ -4,6 +4,7 @@
 pub mod archive;
 pub mod bare_loop;
 pub mod by_size;
+mod child;
 pub mod clients;
 pub mod failover;
 pub mod groups;
@@ -22,6 +23,7 @@ pub mod saves;
 pub mod scale;
 pub mod size;
 pub mod speed;
+pub mod standby;
 pub mod sync;
 pub mod table;
 pub mod throughput;

@@ -1,26 +1,18 @@
 //! Deployments that run side by side and are loaded in turns, so that a change in the machine's load affects all alike.
 //!
-//! Each deployment belongs to a child of the lab, since it may need a network of its own. The child reads an order and
-//! then loads from its input, and answers each load. Every message is a line of JSON.
+//! Each deployment belongs to a [`child`](super::child), which reads an order and then loads, and answers each load.
 
-use std::io::Write;
 use std::net::SocketAddr;
-use std::process::{Child, ChildStdin, Command, Stdio};
 use std::time::Duration;
 
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
-use tokio::io::{AsyncBufReadExt, BufReader, Lines};
-use tokio::process::ChildStdout;
 
+use super::child::{Deployed, receive};
 use super::insync::Loaded;
 use super::loadgen::{Generator, Request, Workload, fill};
 use super::speed::aside;
 use crate::compare::round::Order;
-use crate::compare::runner::prepare;
 use crate::error::{LabError, Result};
 use crate::scratch::Scratch;
 use crate::tls::Tls;
@@ -67,7 +59,7 @@ pub(super) async fn take(orders: &[Order], loads: &[Load], rounds: usize, keep: 
     let mut children = Vec::new();
     for (deployment, order) in orders.iter().enumerate() {
         eprintln!("{}: starting {}", order.system.name, order.scenario.deployment(order.mode));
-        let mut child = Deployed::start(order, keep)?;
+        let mut child = Deployed::start(VERB, order, keep)?;
         child.send((order, keys_to_read))?;
         children.push((deployment, child));
     }
@@ -92,60 +84,6 @@ pub(super) async fn take(orders: &[Order], loads: &[Load], rounds: usize, keep: 
     Ok(turns)
 }
 
-/// A child with its deployment. If the lab is killed, the child ends because its input does.
-struct Deployed {
-    name: String,
-    process: Child,
-    input: ChildStdin,
-    answers: Lines<BufReader<ChildStdout>>,
-    _scratch: Scratch,
-}
-
-impl Deployed {
-    fn start(order: &Order, keep: bool) -> Result<Deployed> {
-        let (name, scratch) = (order.system.name.clone(), Scratch::new(keep)?);
-        if keep {
-            eprintln!("files and logs stay in {}", scratch.path().display());
-        }
-        let failed = || LabError::io(format!("cannot start a process for {name}"));
-        let mut process = Command::new("env")
-            .args(prepare(&[order])?.prefix)
-            .arg(std::env::current_exe().map_err(failed())?)
-            .arg(VERB)
-            .current_dir(scratch.path())
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .spawn()
-            .map_err(failed())?;
-        let (input, output) = process.stdin.take().zip(process.stdout.take()).expect("both are pipes");
-        let answers = BufReader::new(ChildStdout::from_std(output).map_err(failed())?).lines();
-        Ok(Deployed { name, process, input, answers, _scratch: scratch })
-    }
-
-    fn send(&mut self, message: impl Serialize) -> Result<()> {
-        writeln!(self.input, "{}", json!(message)).map_err(|_| self.failure())
-    }
-
-    async fn answer<T: DeserializeOwned>(&mut self) -> Result<T> {
-        match self.answers.next_line().await {
-            Ok(Some(line)) => parse(&line),
-            _ => Err(self.failure()),
-        }
-    }
-
-    fn failure(&self) -> LabError {
-        LabError::Other(format!("{} could not be measured: see the error above", self.name))
-    }
-}
-
-impl Drop for Deployed {
-    fn drop(&mut self) {
-        // Let the child end its servers before their folder is removed. It may have ended already.
-        let _ = kill(Pid::from_raw(self.process.id() as i32), Signal::SIGTERM);
-        let _ = self.process.wait();
-    }
-}
-
 /// Runs the child, with its deployment in the working directory.
 pub async fn serve() -> Result<()> {
     let Some((order, keys)) = receive::<(Order, u64)>().await? else { return Ok(()) };
@@ -164,16 +102,6 @@ pub async fn serve() -> Result<()> {
         let Some(load) = receive::<Load>().await? else { return Ok(()) };
         answer = json!(deployment.measure(move |master| load.run(master)).await?);
     }
-}
-
-async fn receive<T: DeserializeOwned>() -> Result<Option<T>> {
-    let read = || std::io::stdin().lines().next().transpose().map_err(LabError::io("cannot read the input"));
-    aside(read).await?.as_deref().map(parse).transpose()
-}
-
-fn parse<T: DeserializeOwned>(line: &str) -> Result<T> {
-    serde_json::from_str(line)
-        .map_err(|error| LabError::Other(format!("cannot read a message of `{VERB}`: {error}")))
 }
 
 impl Load {

@@ -35,6 +35,7 @@ const EXAMPLES: &[(&str, &str, &str)] = &[
     ("bench failover", "Kill masters that hold a million keys", "--init --fault sigkill --keys 1000000"),
     ("bench undo", "Measure with a failover of each shard every week", "--failover-days 7 --rounds 3"),
     ("bench archive", "Measure with ten million keys", "--keys 10000000 --rounds 3"),
+    ("bench standby", "Measure a cluster whose standby is 20 ms away", "--mode cluster --round-trip-ms 20"),
     ("bench size", "Compare two sizes with the installed Redis and Valkey", "--keys 100000,1000000 --peers"),
     (
         "bench scale",

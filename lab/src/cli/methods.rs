@@ -68,6 +68,17 @@ const METHODS: &[(&str, &str)] = &[
          C compiler. Times hold only while the machine has processor time to spare.",
     ),
     (
+        "bench standby",
+        "Two deployments of `redoubtctl init` have the same keys: one on three hosts, and one on six at two sites. A relay holds \
+         the packets between the sites. Clients have no delay, and their latency counts from when a request was due. Each trial of \
+         the line follows one without a standby. A slow line has 128 kbit/s. For a full synchronisation, a node of the standby \
+         loses its data. The lag is the age of the newest of its master's heartbeats that a node has.\n\n\
+         For a failover, the host of a master falls silent. For a takeover, all hosts of the serving site do, and the time without \
+         writes counts from the start of `redoubtctl recover`. The benchmark fails if a write is lost, unless it is among a master's \
+         last before a takeover. The full synchronisations include those of the hosts that return. Both sites share the machine's \
+         cores and its disk.",
+    ),
+    (
         "bench insync",
         "Clients send SET without pipelining, alternately to a master that waits for its replica and to one that does not.",
     ),

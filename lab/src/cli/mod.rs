@@ -15,6 +15,7 @@ pub mod bench_saves;
 pub mod bench_scale;
 pub mod bench_size;
 pub mod bench_speed;
+pub mod bench_standby;
 pub mod bench_sync;
 pub mod bench_throughput;
 pub mod bench_tls;

@@ -50,12 +50,15 @@ impl Injector<'_> {
                 Target::SyncReplica => is_replica(*seat) && (set.is_none() || is_member(*seat)),
                 Target::Voter => !holders.contains(seat),
                 Target::Zone => zone(*seat) == zone(master),
+                Target::Standby => zone(*seat) != zone(master),
                 Target::HalfOfMasters => half.contains(seat),
                 Target::AllMasters => stage.masters.contains(seat),
                 Target::Any | Target::All => true,
             };
-            let is_several =
-                matches!(target, Target::Zone | Target::HalfOfMasters | Target::AllMasters | Target::All);
+            let is_several = matches!(
+                target,
+                Target::Zone | Target::Standby | Target::HalfOfMasters | Target::AllMasters | Target::All
+            );
             seats.extend(free.extract_if(.., fits).take(if is_several { usize::MAX } else { 1 }));
         }
         seats

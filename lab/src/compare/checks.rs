@@ -7,7 +7,7 @@ use crate::traffic::{Kind, VALUE_BYTES};
 
 pub(super) const HOUR_MS: u64 = 3_600_000;
 /// The options of `redoubtctl init` that follow from the scenario.
-const OWN_OPTIONS: [&str; 15] = [
+const OWN_OPTIONS: [&str; 17] = [
     "--mode",
     "--out",
     "--join",
@@ -23,6 +23,8 @@ const OWN_OPTIONS: [&str; 15] = [
     "--down-after",
     "--vip",
     "--interface",
+    "--serving-site",
+    "--standby-vip",
 ];
 
 impl Scenario {
@@ -35,7 +37,29 @@ impl Scenario {
         }
         self.check_clients()?;
         self.check_faults()?;
+        self.check_places()?;
         self.check_init()
+    }
+
+    fn check_places(&self) -> Result<(), String> {
+        let aims_at = |target| self.faults.iter().any(|fault| fault.target.contains(&target));
+        let has_places = self.zones > 0 || self.standby;
+        let refusals = [
+            (aims_at(Target::Zone) && !has_places, "the target `zone` needs the key `zones`"),
+            (aims_at(Target::Standby) && !self.standby, "the target `standby` needs `standby: true`"),
+            (self.line.is_some() && !has_places, "line: add `zones`, or `standby: true`"),
+            (
+                self.line.is_some() && self.round_trip_ms > 0,
+                "line: remove either this key or `round-trip-ms`",
+            ),
+            (self.standby && !self.init, "standby: add `init: true`"),
+            (self.standby && self.zones > 0, "standby: each site is one zone, so remove `zones`"),
+            (
+                self.standby && self.has_virtual_address(Mode::Sentinel),
+                "standby: the lab's virtual address has one site only, so choose other clients",
+            ),
+        ];
+        refusals.into_iter().find(|(applies, _)| *applies).map_or(Ok(()), |(_, why)| Err(why.into()))
     }
 
     /// Refuses a deployment that `redoubtctl init` does not write.
@@ -68,7 +92,7 @@ impl Scenario {
             return refuse("`init` gives each master of a cluster a replica: raise `replicas`");
         }
         self.check_hosts_of_cluster()?;
-        if self.modes.iter().any(|mode| self.host_count(*mode) < 3) {
+        if self.modes.iter().any(|mode| self.host_count(*mode) < 3 * self.sites()) {
             return refuse(
                 "`init` needs three hosts: give one master two replicas or more, or have three masters or more",
             );
@@ -77,7 +101,7 @@ impl Scenario {
     }
 
     fn check_hosts_of_cluster(&self) -> Result<(), String> {
-        let (masters, nodes, _) = self.size(Mode::Cluster);
+        let (masters, nodes, _) = self.size_of_site(Mode::Cluster);
         let Some(hosts) = self.cluster.hosts else { return Ok(()) };
         within("cluster.hosts", hosts as u64, 3.max(nodes / masters) as u64, 10)?;
         if masters < hosts || !nodes.is_multiple_of(hosts) {
@@ -109,6 +133,8 @@ impl Scenario {
             ("load.keys", load.keys.into(), 100, 1_000_000),
             ("load.pipeline", load.pipeline, 1, load.rate),
             ("round-trip-ms", self.round_trip_ms, 0, 1_000),
+            ("line.round-trip-ms", self.line.map_or(0, |line| line.round_trip_ms), 0, 1_000),
+            ("line.kbit", self.line.and_then(|line| line.kbit).unwrap_or(8), 8, 100_000_000),
             ("slow-disks.sync-ms", self.slow_disks.map_or(0, |disks| disks.sync_ms), 0, 10_000),
             ("slow-disks.mb-per-s", self.slow_disks.map_or(1, |disks| disks.mb_per_s), 1, 100_000),
             ("zones", self.zones as u64, 0, 9),
@@ -166,9 +192,6 @@ impl Scenario {
     fn check_faults(&self) -> Result<(), String> {
         for (index, fault) in self.faults.iter().enumerate() {
             fault.check(self.duration_ms).map_err(|what| format!("faults[{index}].{what}"))?;
-        }
-        if self.zones == 0 && self.faults.iter().any(|fault| fault.target.contains(&Target::Zone)) {
-            return Err("the target `zone` needs the key `zones`".into());
         }
         let has_agents = |mode: &Mode| self.has_virtual_address(*mode) && self.sentinel.mover == Mover::Agent;
         if self.has_any(&Action::ON_AGENTS) && !self.modes.iter().all(has_agents) {

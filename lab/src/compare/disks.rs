@@ -124,10 +124,15 @@ pub(super) fn is_of_lab(path: &Path) -> bool {
 
 /// Removes all that a node has written. Its configuration and its log are not on its volume.
 pub fn empty_volume(node: &Server) -> Result<()> {
+    empty_volume_except(node, |_| false)
+}
+
+/// Like `empty_volume`, but spares the files whose names `is_kept` selects.
+pub fn empty_volume_except(node: &Server, is_kept: impl Fn(&str) -> bool) -> Result<()> {
     let disk = node.dir().join(DISK);
     let volume = if disk.is_dir() { &disk } else { node.dir() };
     for path in entries(volume)? {
-        if !is_of_lab(&path) {
+        if !is_of_lab(&path) && !is_kept(&path.file_name().unwrap_or_default().to_string_lossy()) {
             let removed = if path.is_dir() { fs::remove_dir_all(&path) } else { fs::remove_file(&path) };
             removed.map_err(LabError::file("remove", &path))?;
         }

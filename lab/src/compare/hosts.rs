@@ -62,7 +62,12 @@ impl Hosts {
             have_log_pipes: scenario.has(Action::BlockLog),
         };
         if let Some(net) = hosts.net.as_mut().filter(|_| scenario.round_trip_ms > 0) {
-            net.delay(count, Duration::from_millis(scenario.round_trip_ms))?;
+            net.delay(&Vec::from_iter(0..count), Duration::from_millis(scenario.round_trip_ms))?;
+        }
+        if let Some((net, line)) = hosts.net.as_mut().zip(scenario.line) {
+            let zones = Vec::from_iter((0..count).filter_map(|host| scenario.zone_of(order.mode, host)));
+            net.delay(&zones, Duration::from_millis(line.round_trip_ms))?;
+            net.limit_lines(line.kbit);
         }
         hosts.net.iter().try_for_each(Net::join)?;
         if hosts.have_two_networks {

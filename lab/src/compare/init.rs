@@ -21,6 +21,7 @@ use super::disks::files_under;
 use super::hosts::{Hosts, ROUND, agent_dir, make_folder, mount, name_of, run_dir};
 use super::results::Mode;
 use super::round::Order;
+use super::scenario::SITES;
 use crate::binaries::{Binaries, is_ours};
 use crate::cluster::{LIMIT, Topology};
 use crate::deployment::MASTER_NAME;
@@ -78,7 +79,7 @@ pub(super) async fn install(
     further_groups: usize,
 ) -> Result<Installed> {
     let mut installer = Installer { order, hosts, scratch, ctl: order.system.ctl()?, folders: Vec::new() };
-    let (shards, nodes, sentinels) = order.scenario.size(order.mode);
+    let (_, nodes, sentinels) = order.scenario.size(order.mode);
     let mut leases = Vec::new();
     let mut port = |usual: u16| {
         if hosts.net.is_some() {
@@ -128,7 +129,7 @@ pub(super) async fn install(
     });
     let sentinels = try_join_all(sentinels).await?;
     if order.mode == Mode::Cluster {
-        installer.create_cluster(&nodes, nodes.len() / shards - 1).await?;
+        installer.create_cluster(&nodes, order.scenario.cluster.replicas).await?;
         nodes = in_order_of_shards(nodes).await?;
     }
     Ok(Installed { nodes, sentinels, held: Held { _logins: logins, _ports: leases } })
@@ -158,7 +159,9 @@ impl Installer<'_> {
             let least_mb = HOST_MEMORY_MB.max(NODE_MEMORY_MB * node_ports.len() as u64);
             line += &format!(" --memory {}mb", least_mb + 3 * (scenario.dataset.bytes() >> 20));
         }
+        line.extend(scenario.standby.then(|| format!(" --serving-site {}", SITES[0])));
         let addresses = (0..self.hosts.count).map(|host| match scenario.zone_of(*mode, host) {
+            Some(site) if scenario.standby => format!("{}={}", self.hosts.address(host), SITES[site]),
             Some(zone) => format!("{}=zone-{}", self.hosts.address(host), zone + 1),
             None => self.hosts.address(host).to_string(),
         });

@@ -10,6 +10,7 @@ use nix::sys::signal::Signal;
 use rand::Rng;
 
 use super::System;
+use super::hosts::Hosts;
 use super::results::Mode;
 use super::round::Order;
 use super::scenario::Scenario;
@@ -36,7 +37,18 @@ impl Rig {
 
     /// Starts three nodes under Sentinels, or three shards, in `folder`. Waits until the in-sync sets are full.
     pub async fn start(mode: Mode, folder: &Path) -> Result<Rig> {
-        let scenario = Scenario::parse(SCENARIO).map_err(LabError::Other)?;
+        Rig::start_with(SCENARIO, mode, folder).await
+    }
+
+    /// Like `start`, with three more hosts that stand by. All are in a network of their own, so call this within
+    /// [`isolated`](crate::netns::isolated).
+    pub async fn start_with_standby(mode: Mode, folder: &Path) -> Result<Rig> {
+        Rig::start_with("{init: true, standby: true, line: {round-trip-ms: 20}, faults: []}", mode, folder)
+            .await
+    }
+
+    async fn start_with(scenario: &str, mode: Mode, folder: &Path) -> Result<Rig> {
+        let scenario = Scenario::parse(scenario).map_err(LabError::Other)?;
         let order = Order::here(scenario, System::redoubt(Binaries::locate(None, None)?)?, mode);
         Stage::start(&order, folder).await.map(Rig)
     }
@@ -75,6 +87,13 @@ impl Rig {
         }
         hosts.iter().try_for_each(|host| self.0.hosts.wipe_run(*host))?;
         self.servers_on(hosts).map(|server| self.0.hosts.lose_unsynced(server.dir(), random)).sum()
+    }
+
+    /// Cuts the line between two groups of hosts, or with `false` mends it. This process reaches both.
+    pub fn cut_line(&self, hosts: &[usize], is_cut: bool) -> Result<()> {
+        let Hosts { count, .. } = self.0.hosts;
+        let are_apart = |from, to| is_cut && to < count && hosts.contains(&from) != hosts.contains(&to);
+        (0..count).try_for_each(|from| self.0.hosts.net()?.mute(from, |to| are_apart(from, to)))
     }
 
     /// Kills the node at this address, and leaves the rest of its host running.

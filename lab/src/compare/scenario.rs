@@ -21,6 +21,8 @@ const FILE_LIMIT_BYTES: u64 = 1 << 20;
 const SET_DIRECTIVES: [&str; 3] = ["target-sync-replicas", "min-sync-replicas", "max-unacknowledged-ms"];
 /// The default of `redoubtctl init --down-after`.
 pub const INIT_DOWN_AFTER_MS: u64 = 3_000;
+/// The sites of a scenario with a standby. The first serves at first.
+pub const SITES: [&str; 2] = ["north", "south"];
 
 /// The keys of a scenario's file.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -32,6 +34,9 @@ pub struct Scenario {
     pub init: bool,
     pub init_options: Vec<String>,
     pub zones: usize,
+    /// As many hosts again stand by at a second site.
+    pub standby: bool,
+    pub line: Option<Line>,
     pub target_sync_replicas: Vec<usize>,
     pub down_after_ms: u64,
     pub idle_ms: u64,
@@ -61,6 +66,15 @@ pub struct SentinelMode {
     pub redoubt_config: Vec<String>,
     pub sentinel_config: Vec<String>,
     pub mover: Mover,
+}
+
+/// The connection between two zones or sites.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "kebab-case", expecting = "keys such as `round-trip-ms:`")]
+pub struct Line {
+    pub round_trip_ms: u64,
+    /// The bandwidth into each zone, if it is limited.
+    pub kbit: Option<u64>,
 }
 
 /// What moves a virtual address.
@@ -139,6 +153,8 @@ impl Default for Scenario {
             init: false,
             init_options: Vec::new(),
             zones: 0,
+            standby: false,
+            line: None,
             target_sync_replicas: vec![0, 1],
             down_after_ms: 1_000,
             idle_ms: 2_000,
@@ -385,6 +401,16 @@ impl Scenario {
 
     /// How many masters, nodes and Sentinels there are.
     pub fn size(&self, mode: Mode) -> (usize, usize, usize) {
+        let (masters, nodes, sentinels) = self.size_of_site(mode);
+        (masters, nodes * self.sites(), sentinels * self.sites())
+    }
+
+    pub fn sites(&self) -> usize {
+        1 + usize::from(self.standby)
+    }
+
+    /// Like `size`, without a standby.
+    pub fn size_of_site(&self, mode: Mode) -> (usize, usize, usize) {
         match mode {
             Mode::Sentinel => (1, 1 + self.sentinel.replicas, self.sentinel.sentinels),
             Mode::Cluster => (self.cluster.masters, self.cluster.masters * (1 + self.cluster.replicas), 0),
@@ -394,14 +420,15 @@ impl Scenario {
     /// How many hosts have servers. `init` spreads the masters of a cluster over its hosts, and their replicas over the others.
     pub fn host_count(&self, mode: Mode) -> usize {
         match self.size(mode) {
-            (masters @ 2.., ..) if self.init => self.cluster.hosts.unwrap_or(masters),
+            (masters @ 2.., ..) if self.init => self.cluster.hosts.unwrap_or(masters) * self.sites(),
             (_, nodes, sentinels) => nodes.max(sentinels),
         }
     }
 
-    /// The zone of a host. Neighbours share a zone, so that a set of the first replicas does not spread by chance.
+    /// The zone or the site of a host. Neighbours share a zone, so that a set of the first replicas does not spread by chance.
     pub fn zone_of(&self, mode: Mode, host: usize) -> Option<usize> {
-        (self.zones > 0).then(|| host * self.zones / self.host_count(mode))
+        let zones = if self.standby { self.sites() } else { self.zones };
+        (zones > 0).then(|| host * zones / self.host_count(mode))
     }
 
     pub fn deployment(&self, mode: Mode) -> String {
@@ -417,9 +444,17 @@ impl Scenario {
         let origin = self.init.then(|| format!("on {} hosts from `redoubtctl init`", self.host_count(mode)));
         let keys = (self.dataset.keys > 0).then(|| format!("{} keys", self.dataset.keys));
         let distance = (self.round_trip_ms > 0).then(|| format!("round trips of {} ms", self.round_trip_ms));
+        let standby = self.standby.then(|| "half of the hosts at a standby site".to_string());
+        let line = self.line.map(|Line { round_trip_ms, kbit }| {
+            format!(
+                "a line of {round_trip_ms} ms{}",
+                kbit.map_or(String::new(), |kbit| format!(" and {kbit} kbit/s"))
+            )
+        });
         let disks =
             self.slow_disks.map(|disks| format!("disks of {} ms and {} MB/s", disks.sync_ms, disks.mb_per_s));
-        Vec::from_iter(parts.chain(origin).chain(keys).chain(distance).chain(disks)).join(", ")
+        Vec::from_iter(parts.chain([origin, standby, line, keys, distance, disks].into_iter().flatten()))
+            .join(", ")
     }
 
     pub fn has(&self, action: Action) -> bool {
@@ -441,6 +476,7 @@ impl Scenario {
         self.host_names
             || self.memory_disks
             || self.round_trip_ms > 0
+            || self.line.is_some()
             // A flipped bit can turn a stored address into that of another machine.
             || self.has(Action::Damage)
             || self.modes.iter().any(|mode| self.has_virtual_address(*mode))

@@ -98,6 +98,7 @@ pub enum Target {
     Voter,
     NextMaster,
     Zone,
+    Standby,
     HalfOfMasters,
     AllMasters,
     Any,

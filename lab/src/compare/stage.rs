@@ -46,7 +46,7 @@ pub(crate) struct Stage {
     has_virtual_address: bool,
     /// For each shard, the node that was last seen as its master.
     pub masters: Vec<usize>,
-    pub(super) hosts: Hosts,
+    pub hosts: Hosts,
     /// The host of each seat.
     seats: Vec<usize>,
     /// Present if the deployment is that of `redoubtctl init`.
@@ -74,7 +74,7 @@ impl Stage {
         let node = |host, spec| adapt_node(order, &hosts, host, spec);
         let shape = cluster::Shape {
             node_timeout_ms: scenario.down_after_ms,
-            ..cluster::Shape::of(&binaries.node, shards, scenario.cluster.replicas)
+            ..cluster::Shape::of(&binaries.node, shards, nodes / shards - 1)
         };
         let (mut seats, mut from_init) = (Vec::from_iter(0..hosts.count), None);
         let servers = match order.mode {

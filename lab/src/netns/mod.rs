@@ -175,6 +175,8 @@ pub struct Host {
     port: String,
     /// The switch's port for the relay that delays the packets to this host.
     relay_port: Option<String>,
+    /// The line into the host's zone, if it has a relay.
+    inlet: Option<std::sync::Arc<parking_lot::Mutex<delay::Inlet>>>,
     /// The host's port on the clients' network, if there is one.
     clients_port: Option<String>,
     namespace: Namespace,
@@ -252,6 +254,7 @@ impl Net {
             mac: [2, 0, 0, 0, 1, 0],
             port: "guest0".to_owned(),
             relay_port: None,
+            inlet: None,
             clients_port: None,
             namespace,
         };
@@ -314,6 +317,7 @@ impl Host {
             mac: [2, 0, 0, 0, 0, last],
             port: format!("port{number}"),
             relay_port: None,
+            inlet: None,
             clients_port: None,
             namespace: Namespace::new()?,
         };

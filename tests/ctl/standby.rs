@@ -1,0 +1,200 @@
+//! A standby site with the files of `init`: `switch-site`, a takeover with `recover`, and what `status` says.
+
+use std::net::SocketAddr;
+use std::process::Stdio;
+
+use redoubt_lab::compare::disks::files_under;
+use redoubt_lab::compare::results::Mode;
+use redoubt_lab::compare::rig::{End, Rig};
+use redoubt_lab::netns::isolated;
+use redoubt_lab::wait;
+use tokio::io::{AsyncBufReadExt, BufReader};
+
+use crate::site::{LIMIT, Site, TAGS};
+use crate::{program, scratch};
+
+const NORTH: [usize; 3] = [0, 1, 2];
+const SOUTH: [usize; 3] = [3, 4, 5];
+
+macro_rules! in_both_modes {
+    ($($name:ident: $story:ident),+) => {$(
+        mod $name {
+            #[test]
+            fn with_netns_under_sentinels() {
+                super::tell(concat!(stringify!($name), "::with_netns_under_sentinels"), super::Mode::Sentinel, super::$story);
+            }
+
+            #[test]
+            fn with_netns_in_a_cluster() {
+                super::tell(concat!(stringify!($name), "::with_netns_in_a_cluster"), super::Mode::Cluster, super::$story);
+            }
+        }
+    )+};
+}
+
+in_both_modes!(
+    a_switch_can_be_killed_at_each_step_and_copies_nothing: switches,
+    the_standby_takes_over_and_the_other_site_keeps_its_last_writes_and_follows: takes_over,
+    a_site_that_is_lost_in_the_middle_of_a_switch_is_not_forgotten: loses_site_in_switch
+);
+
+fn tell(test: &str, mode: Mode, story: impl AsyncFnOnce(&mut Site)) {
+    isolated(&format!("standby::{test}"), || {
+        tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
+            let scratch = scratch();
+            let mut site =
+                Site::on(Rig::start_with_standby(mode, scratch.path()).await.unwrap(), mode, scratch);
+            site.write().await.unwrap();
+            site.is_served_by("north", &[]).await;
+            story(&mut site).await;
+        });
+    });
+}
+
+impl Site {
+    fn nodes_on(&self, hosts: &[usize]) -> Vec<SocketAddr> {
+        let addrs = self.rig.servers_on(hosts).map(|server| server.addr());
+        addrs.filter(|addr| self.running().contains(addr)).collect()
+    }
+
+    /// Requires that the deployment is whole, with all masters at the site `name` and all writes on all nodes.
+    async fn is_served_by(&mut self, name: &str, allowed: &[&str]) {
+        let status = self.healthy(allowed).await.unwrap();
+        assert!(status["serving_site"] == name && status["standby_lag_secs"].is_number(), "{status}");
+        self.write().await.unwrap();
+        self.check_copies().await.unwrap();
+        for node in self.nodes_on(if name == "north" { &SOUTH } else { &NORTH }) {
+            assert!(
+                self.send::<()>(node, redis::pipe().set("{a}", 1)).await.is_err(),
+                "{node} takes a write"
+            );
+        }
+    }
+
+    async fn full_synchronisations(&self) -> Vec<String> {
+        let mut counts = Vec::new();
+        for node in self.rig.nodes() {
+            counts.push(node.info("stats").await.unwrap().remove("sync_full").unwrap());
+        }
+        counts
+    }
+
+    /// Kills `switch-site` when it has begun so many steps, of which the first is the plan.
+    async fn interrupt_switch(&self, to: &str, steps: usize) {
+        let mut command = program();
+        command.env("REDOUBTCTL_CONFIG", self.rig.ctl_file()).args(["switch-site", "--yes", to]);
+        let mut child = command.stdout(Stdio::piped()).spawn().unwrap();
+        let (mut lines, mut begun) = (BufReader::new(child.stdout.take().unwrap()).lines(), 0);
+        while begun < steps {
+            begun += usize::from(lines.next_line().await.unwrap().expect("a step").starts_with(">>>"));
+        }
+        child.kill().await.unwrap();
+    }
+}
+
+async fn switches(site: &mut Site) {
+    let copies = site.full_synchronisations().await;
+    site.ctl(&["status"]).await.ends(0, &["Site north serves. Site south stands by, and is"]);
+    site.ctl(&["can-stop", "south"]).await.ends(0, &[]);
+    site.ctl(&["can-stop", "north"]).await.ends(3, &["switch-site"]);
+    site.ctl(&["switch-site", "west"]).await.ends(3, &["No member of site west answers", "north, south"]);
+    site.ctl(&["config", "set", "serving-site", "south", "--yes"]).await.ends(1, &["switch-site"]);
+    for (steps, begun, ended) in [(2, "south", "north"), (3, "south", "south"), (4, "north", "north")] {
+        site.interrupt_switch(begun, steps).await;
+        site.write().await.unwrap();
+        site.ctl(&["switch-site", "--yes", ended]).await.ends(0, &[&format!("[OK] Site {ended} serves.")]);
+        site.is_served_by(ended, &[]).await;
+    }
+    assert_eq!(site.full_synchronisations().await, copies);
+
+    // The files still name the first site, which must not matter after a restart of all.
+    site.rig.nodes().last().unwrap().ask::<()>(&["ACL", "SETUSER", "ann"]).await.unwrap();
+    site.ctl(&["switch-site", "--yes", "south"]).await.ends(0, &["the user ann"]);
+    site.rig.nodes().last().unwrap().ask::<()>(&["ACL", "DELUSER", "ann"]).await.unwrap();
+    let all = [NORTH, SOUTH].concat();
+    site.rig.end(&all, End::Kill, &mut rand::rng()).await.unwrap();
+    site.rig.boot(&all).await.unwrap();
+    site.is_served_by("south", &[]).await;
+}
+
+async fn takes_over(site: &mut Site) {
+    let shared = site.written;
+    site.rig.cut_line(&SOUTH, true).unwrap();
+    site.write().await.unwrap();
+    site.rig.end(&NORTH, End::Kill, &mut rand::rng()).await.unwrap();
+    site.written = shared;
+    let advises = async || {
+        let status = site.ctl(&["status"]).await;
+        if status.out.contains("redoubtctl recover") { Ok(()) } else { Err(status.out) }
+    };
+    wait::calmly_until("status advises a takeover", LIMIT, advises).await.unwrap();
+    for tag in TAGS {
+        let mut is_served = false;
+        for node in site.nodes_on(&SOUTH) {
+            is_served |= matches!(site.read(node, tag).await, Ok((false, 0, 0)));
+        }
+        assert!(is_served, "no replica answers for {tag}");
+    }
+    site.ctl(&["switch-site", "--yes", "south"]).await.ends(3, &["redoubtctl recover"]);
+    site.ctl(&["recover", "--yes"])
+        .await
+        .ends(0, &["Site south has all writes up to", "Site south serves in the place of north"]);
+    site.check_reads().await.unwrap();
+
+    site.rig.boot(&NORTH).await.unwrap();
+    site.rig.cut_line(&SOUTH, false).unwrap();
+    site.is_served_by("south", &["data-set-aside"]).await;
+    site.ctl(&["status", "--json"]).await.ends(0, &["data-set-aside"]);
+    let aside = files_under(site.scratch.path()).unwrap();
+    let aside = aside.iter().filter(|file| file.to_string_lossy().contains("aside"));
+    let last_key = format!("{{a}}{shared:04}");
+    let has_key =
+        |file| std::fs::read(file).is_ok_and(|bytes| String::from_utf8_lossy(&bytes).contains(&last_key));
+    assert!(aside.clone().any(has_key), "{last_key} is in none of {:?}", Vec::from_iter(aside));
+    site.ctl(&["switch-site", "--yes", "north"]).await.ends(0, &[]);
+    site.is_served_by("north", &["data-set-aside"]).await;
+}
+
+async fn loses_site_in_switch(site: &mut Site) {
+    // This is the first step of a switch. The voters stay where they are until a master hands over.
+    for node in site.rig.nodes() {
+        if node.info("replication").await.unwrap()["role"] == "master" {
+            node.ask::<()>(&["CONFIG", "SET", "serving-site", "south"]).await.unwrap();
+        }
+    }
+    site.healthy(&["site-switch-unfinished"]).await.unwrap();
+    for node in site.rig.nodes() {
+        let knows =
+            async || match node.info("replication").await.map(|mut it| it.remove("insync_serving_site")) {
+                Ok(Some(name)) if name == "south" => Ok(()),
+                other => Err(format!("{other:?}")),
+            };
+        wait::calmly_until("the record names the new site", LIMIT, knows).await.unwrap();
+    }
+    site.rig.end(&NORTH, End::Kill, &mut rand::rng()).await.unwrap();
+    let advises = async || {
+        site.ctl(&["status"]).await.out.contains("redoubtctl recover").then_some(()).ok_or("not yet")
+    };
+    wait::calmly_until("status advises a takeover", LIMIT, advises).await.unwrap();
+    let recovery = site.ctl(&["recover", "--yes"]).await;
+    assert!(
+        !recovery.ends(0, &["This cannot stop the other site"]).out.contains("forget"),
+        "{}",
+        recovery.out
+    );
+    site.check_reads().await.unwrap();
+    site.rig.boot(&NORTH).await.unwrap();
+    site.is_served_by("south", &["data-set-aside"]).await;
+}
+
+#[test]
+fn with_netns_a_shard_without_slots_switches_too() {
+    tell("with_netns_a_shard_without_slots_switches_too", Mode::Cluster, async |site| {
+        let (node, entry) = (&site.rig.nodes()[0], site.rig.nodes()[0].addr().to_string());
+        let weight = format!("{}=0", node.ask::<String>(&["CLUSTER", "MYID"]).await.unwrap());
+        site.ctl(&["cluster", "rebalance", &entry, "--cluster-weight", &weight, "--yes"]).await.ends(0, &[]);
+        site.ctl(&["switch-site", "--yes", "south"]).await.ends(0, &["[OK] Site south serves."]);
+        assert_eq!(node.info("replication").await.unwrap()["role"], "slave");
+        site.check_reads().await.unwrap();
+    });
+}
