@@ -31,3 +31,13 @@ fn after_a_power_cut_the_standby_stays_a_replica_although_it_has_more() {
         expect(w, w.members().iter().all(|n| w.site_of_node(*n) == 0));
     });
 }
+
+#[test]
+fn a_takeover_leaps_ahead_although_the_other_site_still_seems_to_be_in_reach() {
+    tell(on_two_sites(10 * MS), &[], |w| {
+        w.cut_line();
+        let serves = w.force_takeover(1);
+        let epoch = w.promise.newest().map_or(0, |record| record.epoch);
+        expect(w, serves && redoubt_insync::record::has_leapt(0, epoch));
+    });
+}

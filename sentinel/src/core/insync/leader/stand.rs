@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use rand::Rng;
 use redoubt_insync::Set;
 use redoubt_insync::lead::{DueChange, STEP_MS, STRAGGLERS_MS, Stepped, next_epoch, pause_ms};
-use redoubt_insync::record::HIGHEST_EPOCH;
+use redoubt_insync::record::{HIGHEST_EPOCH, has_leapt};
 
 use super::lead::Draft;
 use super::{Action, Leader, Purpose, Scene, Verb};
@@ -211,7 +211,12 @@ impl Leader {
     fn vote_step(&mut self, scene: &Scene<'_>, due: &mut Due) -> Stepped {
         let Some(change) = &self.change else { return Ok(false) };
         // Our record is by now the newest among the voters, since each vote carried the voter's record.
-        if self.check_voters(scene, change.purpose, &change.step.agreed).is_err() {
+        let lacks_leap = self.in_force().is_some_and(|record| {
+            self.has_sites()
+                && !record.is_majority(&change.step.agreed)
+                && !has_leapt(record.epoch, change.epoch)
+        });
+        if lacks_leap || self.check_voters(scene, change.purpose, &change.step.agreed).is_err() {
             return self.ask_voters(scene, Verb::Vote, due);
         }
         if let Some(change) = &mut self.change {
@@ -286,7 +291,11 @@ impl Leader {
         let others = of_nodes.chain(of_hellos.filter(|epoch| !self.is_of_takeover(*epoch)));
         let others = others.chain([self.promised_elsewhere]);
         let known = others.filter(|epoch| *epoch < HIGHEST_EPOCH).fold(scene.promised, u64::max);
-        let lacks_majority = |record: &Record| !record.is_majority(&scene.seats_in_reach());
+        // A site that takes over does not wait for the votes of the other, even if that still seems to be in reach.
+        let in_reach = scene.seats_in_reach();
+        let lacks_majority = |record: &Record| {
+            !record.is_majority(&in_reach) || scene.seats_for_takeover(record, &in_reach).is_some()
+        };
         let goes_alone =
             purpose == Purpose::Replace(Cause::AcceptLoss) && self.in_force().is_none_or(lacks_majority);
         let epoch = next_epoch(known, goes_alone);
