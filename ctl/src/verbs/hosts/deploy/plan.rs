@@ -86,6 +86,16 @@ pub enum Step<'a> {
     StopArchiver(&'a Machine),
 }
 
+impl<'a> Step<'a> {
+    /// Splits the nodes' files off a reload, as a reload of their own.
+    fn take_node_files(&mut self) -> Option<Step<'a>> {
+        let Step::Reload(machine, names) = self else { return None };
+        let of_nodes =
+            Vec::from_iter(names.extract_if(.., |name| files::is_server(name) && *name != SENTINEL));
+        (!of_nodes.is_empty()).then_some(Step::Reload(machine, of_nodes))
+    }
+}
+
 impl Machine {
     pub fn has(&self, member: &Member) -> bool {
         member.host.parse() == Ok(self.host.address)
@@ -360,18 +370,19 @@ impl Site {
         if !new.is_empty() && self.folder.blueprint.sentinels.is_some() {
             steps.extend(working.iter().map(|leaver| Step::Drain(&leaver.host)));
         }
-        let mut joining = Vec::from_iter(new.into_iter().map(|it| Step::Start(it, self.differing(it))));
-        if deployment.is_none_or(|now| !self.outsiders(now).is_empty()) {
-            joining.push(Step::Join);
-        }
-        // The hosts of a standby would vote, and might join the in-sync set, until the others know which site serves.
+        // The members of a standby would vote, and might join the in-sync set, until the nodes know which site serves.
         let gets_sites = self.folder.blueprint.has_sites()
             && !self.is_new()
             && deployment.is_some_and(|now| !now.serving_site().is_named());
-        if !gets_sites {
-            steps.append(&mut joining);
+        if gets_sites {
+            steps.push(self.upgrade());
+            steps.extend(reloads.iter_mut().filter_map(Step::take_node_files));
         }
-        steps.push(self.upgrade());
+        steps.extend(new.into_iter().map(|machine| Step::Start(machine, self.differing(machine))));
+        if deployment.is_none_or(|now| !self.outsiders(now).is_empty()) {
+            steps.push(Step::Join);
+        }
+        steps.extend((!gets_sites).then(|| self.upgrade()));
         // The master's agent goes last, so that no host is left to which the master would move.
         let loses_agent =
             |it: &&Machine| self.folder.has_retired_agents && it.facts.files.contains_key(AGENT);
@@ -392,7 +403,6 @@ impl Site {
         if changes_settings || members().any(awaits_restart) {
             steps.push(Step::RestartAwaiting);
         }
-        steps.extend(joining);
         steps
     }
 
