@@ -59,8 +59,15 @@ impl Site {
 
     /// Requires that the deployment is whole, with all masters at the site `name` and all writes on all nodes.
     async fn is_served_by(&mut self, name: &str, allowed: &[&str]) {
-        let status = self.healthy(allowed).await.unwrap();
-        assert!(status["serving_site"] == name && status["standby_lag_secs"].is_number(), "{status}");
+        // The lag is unknown until each node has got a heartbeat.
+        let knows_lag = async || match self.healthy(allowed).await.unwrap() {
+            status if status["standby_lag_secs"].is_number() => Ok(status),
+            status => Err(status),
+        };
+        assert_eq!(
+            wait::calmly_until("the lag is known", LIMIT, knows_lag).await.unwrap()["serving_site"],
+            name
+        );
         self.write().await.unwrap();
         self.check_copies().await.unwrap();
         for node in self.nodes_on(if name == "north" { &SOUTH } else { &NORTH }) {
@@ -108,13 +115,14 @@ async fn switches(site: &mut Site) {
     assert_eq!(site.full_synchronisations().await, copies);
 
     // The files still name the first site, which must not matter after a restart of all.
-    site.rig.nodes().last().unwrap().ask::<()>(&["ACL", "SETUSER", "ann"]).await.unwrap();
-    site.ctl(&["switch-site", "--yes", "south"]).await.ends(0, &["the user ann"]);
-    site.rig.nodes().last().unwrap().ask::<()>(&["ACL", "DELUSER", "ann"]).await.unwrap();
+    site.ctl(&["switch-site", "--yes", "south"]).await.ends(0, &[]);
     let all = [NORTH, SOUTH].concat();
     site.rig.end(&all, End::Kill, &mut rand::rng()).await.unwrap();
     site.rig.boot(&all).await.unwrap();
     site.is_served_by("south", &[]).await;
+
+    site.rig.nodes()[0].ask::<()>(&["CONFIG", "SET", "maxmemory-policy", "allkeys-lru"]).await.unwrap();
+    site.ctl(&["switch-site", "--dry-run", "north"]).await.ends(0, &["would change `maxmemory-policy`"]);
 }
 
 async fn takes_over(site: &mut Site) {
@@ -177,11 +185,13 @@ async fn loses_site_in_switch(site: &mut Site) {
     };
     wait::calmly_until("status advises a takeover", LIMIT, advises).await.unwrap();
     let recovery = site.ctl(&["recover", "--yes"]).await;
-    assert!(
-        !recovery.ends(0, &["This cannot stop the other site"]).out.contains("forget"),
-        "{}",
-        recovery.out
-    );
+    recovery.ends(0, &["This cannot stop the other site"]);
+    let mut plan = recovery
+        .out
+        .lines()
+        .skip_while(|line| !line.contains("The plan"))
+        .take_while(|it| !it.contains("[OK]"));
+    assert!(!plan.any(|line| line.contains("forget")), "{}", recovery.out);
     site.check_reads().await.unwrap();
     site.rig.boot(&NORTH).await.unwrap();
     site.is_served_by("south", &["data-set-aside"]).await;

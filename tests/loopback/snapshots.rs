@@ -178,6 +178,8 @@ fn the_name_of_the_program_and_its_version() {
 async fn memory_that_the_system_refuses_is_told_in_the_log() {
     let scratch = scratch();
     let node = node(&scratch).await;
+    let has_all_threads = async || node.log().contains("Ready to accept").then_some(()).ok_or("it starts");
+    wait::until("the node is ready", LIMIT, has_all_threads).await.unwrap();
     // Forbid the node any more address space. The limit affects the node's process alone.
     let pid = node.pid().unwrap().to_string();
     let limited = std::process::Command::new("prlimit").args(["--as=1", "--core=0", "--pid", &pid]).status();

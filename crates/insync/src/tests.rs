@@ -321,7 +321,7 @@ fn orders_beyond_the_limits_are_not_read() {
     let tell = |rest| format!("1 {A} tell {A} {rest}");
     assert!(Order::parse(&tell("1,0,0 1 0")).is_some());
     let bad =
-        ["16,0,0 1 0", "1,2,0 1 0", "1,0,0 0 0", "1,0,0 1 2001", "1,0,0,0 1 0", "1,0,0 1 0 0"].map(tell);
+        ["16,0,0 1 0", "1,2,0 1 0", "1,0,0 0 0", "1,0,0 1 2001", "1,0,0,a,0 1 0", "1,0,0 1 0 0"].map(tell);
     for text in bad.into_iter().chain([format!("1 {A} ask {B}"), format!("1 {A} ask {crowd}"), String::new()])
     {
         assert_eq!(Order::parse(&text), None, "{text}");

@@ -18,12 +18,13 @@ Examples:
 The manual: /usr[/local]/share/doc/redoubt/docs/redoubtctl.md";
 
 /// The verbs in the groups of the manual.
-const GROUPS: [(&str, &str); 10] = [
+const GROUPS: [(&str, &str); 11] = [
     ("Hosts", "init deploy rebuild add remove"),
     ("Security", "cert"),
     ("Monitoring", "status can-stop history"),
     ("The console", "console"),
-    ("Maintenance", "switchover switch-site drain undrain pause resume restart config user password"),
+    ("Maintenance", "switchover drain undrain pause resume restart config user password"),
+    ("A standby site", "switch-site"),
     ("Troubleshooting", "recover report"),
     ("Backups", "archive backup restore"),
     ("Migrating", "move verify"),
