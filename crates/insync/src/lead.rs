@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::record::{EPOCHS_WITHOUT_MAJORITY, Holder, Record, Seat};
+use crate::record::{EPOCHS_OF_TAKEOVER, EPOCHS_WITHOUT_MAJORITY, Holder, Record, Seat};
 use crate::{CopyId, Ms, Order, Set, Settings, Step};
 
 /// How long a step of a change may take at the first attempt.
@@ -74,8 +74,12 @@ pub fn pause_ms(failures: u32, random_below: impl FnOnce(Ms) -> Ms) -> Ms {
 }
 
 /// The epoch of a candidate that knows of none above `known`.
-pub fn next_epoch(known: u64, lacks_majority: bool) -> u64 {
-    known.saturating_add(if lacks_majority { EPOCHS_WITHOUT_MAJORITY } else { 1 })
+pub fn next_epoch(known: u64, lacks_majority: bool, stands_by: bool) -> u64 {
+    known.saturating_add(match (lacks_majority, stands_by) {
+        (false, _) => 1,
+        (true, false) => EPOCHS_WITHOUT_MAJORITY,
+        (true, true) => EPOCHS_OF_TAKEOVER,
+    })
 }
 
 /// The reason why a due change cannot be made, which is logged once if it lasts.

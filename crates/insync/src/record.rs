@@ -20,6 +20,9 @@ pub const HIGHEST_EPOCH: u64 = 1 << 62;
 /// The epochs that ACCEPT-LOSS skips without a majority. The voters that it gives up may have made records of their own
 /// meanwhile. If they return, the highest epoch wins, and that has to be the one which clients have written to since.
 pub const EPOCHS_WITHOUT_MAJORITY: u64 = 1_000_000;
+/// The epochs that a standby skips when it takes over. The other site may accept a loss of its own while the line is cut, and must
+/// not arrive at the same epochs.
+pub const EPOCHS_OF_TAKEOVER: u64 = 1_000 * EPOCHS_WITHOUT_MAJORITY;
 
 /// Whether such a leap may lie between two epochs. The earlier may be one that those voters have reached meanwhile.
 pub fn has_leapt(from: u64, to: u64) -> bool {

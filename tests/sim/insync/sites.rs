@@ -38,6 +38,6 @@ fn a_takeover_leaps_ahead_although_the_other_site_still_seems_to_be_in_reach() {
         w.cut_line();
         let serves = w.force_takeover(1);
         let epoch = w.promise.newest().map_or(0, |record| record.epoch);
-        expect(w, serves && redoubt_insync::record::has_leapt(0, epoch));
+        expect(w, serves && epoch > redoubt_insync::record::EPOCHS_OF_TAKEOVER);
     });
 }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use rand::Rng;
 use redoubt_history::Cause;
 use redoubt_insync::lead::{DueChange, Outline, STEP_MS, STRAGGLERS_MS, Stepped, next_epoch};
-use redoubt_insync::record::{HIGHEST_EPOCH, Holder, Record, Seat, ack_timeout_ms};
+use redoubt_insync::record::{HIGHEST_EPOCH, Holder, Record, Seat, ack_timeout_ms, has_leapt};
 use redoubt_wire::slot_set::SlotSet;
 
 use super::plan::Plan;
@@ -185,7 +185,8 @@ impl Leader {
         }
         let known = scene.own_kept().map_or(0, |kept| kept.promised.max(kept.told));
         let known = known.max(scene.promised_elsewhere).max(scene.summary.map_or(0, |me| me.promised));
-        let epoch = next_epoch(known, !plan.needs_majority && purpose != Purpose::Start);
+        let epoch =
+            next_epoch(known, !plan.needs_majority && purpose != Purpose::Start, scene.stands_by(scene.me));
         if epoch > HIGHEST_EPOCH {
             return false;
         }
@@ -215,6 +216,10 @@ impl Leader {
         let (Some(Change { round, .. }), base) = (&self.change, scene.record()) else {
             return Ok(false);
         };
+        let goes_alone = !plan.needs_majority && plan.purpose != Purpose::Start;
+        if goes_alone && base.is_some_and(|base| !has_leapt(base.epoch, epoch)) {
+            return Err("most voters went out of reach during the election".into());
+        }
         let has_majority = base.is_some_and(|base| scene.is_majority(base, &round.seats()));
         let has_required = plan.required.iter().all(|id| round.agreed.contains_key(id));
         let is_elected = has_required && (has_majority || !plan.needs_majority);

@@ -5,6 +5,7 @@
 //! force a takeover, after which the old site has to follow, and to keep the writes that only it has.
 
 use rand::Rng;
+use redoubt_insync::record::EPOCHS_OF_TAKEOVER;
 use redoubt_insync::{Mistake as OfMember, Settings, Site};
 use redoubt_simkit::seeds::Seeds;
 
@@ -216,6 +217,25 @@ fn the_planted_mistakes_about_sites_are_found() {
         });
         assert!(is_found, "{of_bus:?} {of_member:?}");
     }
+}
+
+#[test]
+fn a_takeover_leaps_ahead_whenever_it_is_ordered_after_the_line_was_cut() {
+    let mut takeovers = 0;
+    for pause in 10..30 {
+        let mut world = World::new(pause, with_files(3, 3, true).on_two_sites(), None);
+        world.become_whole();
+        world.wait_out(3000);
+        world.net.routes.partition(world.hosts_at(0));
+        world.wait_out(pause * world.plan.node_timeout_ms / 20);
+        let host = world.hosts_at(1)[0];
+        world.accept_loss_on(host);
+        world.wait_out(2 * world.plan.node_timeout_ms);
+        let member = &world.shards.stores[host].member;
+        assert!(!member.is_serving() || member.terms().epoch > EPOCHS_OF_TAKEOVER, "after {pause}");
+        takeovers += u32::from(member.is_serving());
+    }
+    assert!(takeovers > 0);
 }
 
 #[test]

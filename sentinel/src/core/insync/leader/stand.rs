@@ -286,7 +286,10 @@ impl Leader {
     }
 
     pub(super) fn stand_for(&mut self, scene: &Scene<'_>, purpose: Purpose) {
-        let of_nodes = scene.watched.iter().filter_map(|node| Some(node.link.seen.as_ref()?.status.promised));
+        let of_nodes = scene.watched.iter().filter_map(|node| {
+            let promised = node.link.seen.as_ref()?.status.promised;
+            (scene.answers(node.link) || !self.is_of_takeover(promised)).then_some(promised)
+        });
         let of_hellos = [scene.current_epoch, scene.highest_named].into_iter();
         let others = of_nodes.chain(of_hellos.filter(|epoch| !self.is_of_takeover(*epoch)));
         let others = others.chain([self.promised_elsewhere]);
@@ -298,7 +301,8 @@ impl Leader {
         };
         let goes_alone =
             purpose == Purpose::Replace(Cause::AcceptLoss) && self.in_force().is_none_or(lacks_majority);
-        let epoch = next_epoch(known, goes_alone);
+        let stands_by = self.in_force().is_some_and(|record| record.settings.serving.leaves_out(scene.site));
+        let epoch = next_epoch(known, goes_alone, stands_by);
         self.actions.extend([Action::Promise(epoch), Action::Stood]);
         if let Some(change) = &mut self.change {
             (change.epoch, change.purpose) = (epoch, purpose);
