@@ -145,10 +145,14 @@ impl Deployment {
                 let ids = |name| field(&view.insync, name).split_whitespace();
                 ids("seats").chain(ids("former-seats")).any(|id| self.is_id_lost_with_site(id, site))
             }
-            None => self.answering_sentinels().filter(|it| it.member.site() == site).any(|it| {
-                field(&it.insync, "stands-by") == "1"
-                    || !matches!(field(&it.insync, "former-sentinels"), "" | "0")
-            }),
+            None => {
+                let is_unseated = |sentinel: &Sentinel| {
+                    field(&sentinel.insync, "stands-by") == "1"
+                        || !matches!(field(&sentinel.insync, "former-sentinels"), "" | "0")
+                };
+                let mut beside = self.answering_sentinels().filter(|it| it.member.site() == site).peekable();
+                beside.peek().is_some() && beside.all(is_unseated)
+            }
         };
         Some(site).filter(|site| site.is_named() && (self.stands_by(best) || lacks_seats))
     }

@@ -373,7 +373,8 @@ impl Site {
         // The members of a standby would vote, and might join the in-sync set, until the nodes know which site serves.
         let gets_sites = self.folder.blueprint.has_sites()
             && !self.is_new()
-            && deployment.is_some_and(|now| !now.serving_site().is_named());
+            && deployment
+                .is_some_and(|now| now.serving().any(|it| !now.serving_site_of(it.shard).is_named()));
         if gets_sites {
             steps.push(self.upgrade());
             steps.extend(reloads.iter_mut().filter_map(Step::take_node_files));
