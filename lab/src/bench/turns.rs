@@ -1,6 +1,6 @@
 //! Deployments that run side by side and are loaded in turns, so that a change in the machine's load affects all alike.
 //!
-//! Each deployment belongs to a [`child`](super::child), which reads an order and then loads, and answers each load.
+//! Each deployment belongs to a child of the lab, which reads an order and then loads, and answers each load.
 
 use std::net::SocketAddr;
 use std::time::Duration;

@@ -164,7 +164,9 @@ impl World {
                 None if bus.record().is_some_and(|record| self.depends_on_a_zone(record)) => {
                     "has most seats in one zone"
                 }
-                None if bus.record().is_some_and(|record| self.depends_on_standby(record)) => {
+                None if !is_stranded
+                    && bus.record().is_some_and(|record| self.depends_on_standby(record)) =>
+                {
                     "depends on the site that stands by"
                 }
                 _ => continue,
