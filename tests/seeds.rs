@@ -316,3 +316,11 @@ fn a_site_that_hears_only_the_epoch_of_a_takeover_does_not_outbid_it() {
     let outcome = run(Plan::draw(94, Scenario::Sites), Scenario::Sites, Trace::default());
     assert!(outcome.violation.is_none(), "{:?}", outcome.violation);
 }
+
+#[test]
+fn a_power_cut_in_the_middle_of_a_switch_needs_no_person() {
+    for seed in [1080, 1096] {
+        let outcome = run(Plan::draw(seed, Scenario::Sites), Scenario::Sites, Trace::default());
+        assert!(outcome.violation.is_none(), "{seed}: {:?}", outcome.violation);
+    }
+}

@@ -143,8 +143,10 @@ impl<K: Copy + PartialEq> View<K> {
     /// Leaves out the nodes that stand by at another site, unless the record lists them. They do not take over, and nobody waits
     /// for them (rule 14).
     pub fn leave_out(&mut self, stands_by: impl Fn(K) -> bool) {
-        let is_listed =
-            |node: &Node<K>| node.listed_copy.is_some() || self.roster.copies.contains(&node.holding.copy);
+        // A power cut gives a member another copy id, and the record may lack its address.
+        let has_file =
+            |node: &Node<K>| self.roster.copies.iter().any(|it| node.holding.copy.has_file_of(*it));
+        let is_listed = |node: &Node<K>| node.listed_copy.is_some() || has_file(node);
         let present = self.nodes.extract_if(.., |node| stands_by(node.key) && !is_listed(node));
         let offsets = present.map(|node| if node.is_loading { u64::MAX } else { node.holding.offset });
         let absent = self.absent.extract_if(.., |key| stands_by(*key)).map(|_| u64::MAX);
