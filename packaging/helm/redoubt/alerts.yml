@@ -56,6 +56,14 @@ groups:
           summary: "The replica {{ $labels.slave_ip }}:{{ $labels.slave_port }} is {{ $value | humanize1024 }}B behind"
           description: "A failover to it would lose these writes. Check its processor and the network."
 
+      - alert: RedoubtStandbyLags
+        expr: redoubt_standby_lag_seconds > 10
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "The standby {{ $labels.instance }} is {{ $value | humanizeDuration }} behind"
+          description: "A takeover would lose the writes of that time. Check the line between the sites, and the clocks of the hosts."
+
       - alert: RedoubtReplicaMayDiffer
         expr: redoubt_replica_may_differ == 1 unless redoubt_replica_keys_differ == 1
         for: 5m
