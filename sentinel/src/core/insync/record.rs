@@ -58,10 +58,9 @@ impl Located for Holder {
 
 impl Report {
     pub(in crate::core) fn parse(text: &str) -> Option<Report> {
-        let (text, site) = match text.rsplit_once(" @") {
-            Some((text, site)) => (text, Some(Site::parse(site)?)),
-            None => (text, None),
-        };
+        let with_site =
+            text.rsplit_once(" @").and_then(|(text, site)| Some((text, Some(Site::parse(site)?))));
+        let (text, site) = with_site.unwrap_or((text, None));
         let mut words = text.splitn(6, ' ');
         Some(Report {
             site,
@@ -102,6 +101,13 @@ mod tests {
 
     const JOINT: &str =
         "9 7 7 1,0,0 500 000000000000000b@fd00::2:6379 000000000000000a a/1,b/2,d/4 a/1,b/2,c/3";
+
+    #[test]
+    fn only_a_last_word_that_is_a_sites_name_counts_as_one() {
+        let site = |text: String| Report::parse(&format!("a/1 9 0 7 b,c {text}")).unwrap().site;
+        assert_eq!(site(format!("{JOINT} @north")), Site::parse("north"));
+        assert_eq!(site(JOINT.replace(" a/1,b/2,d/4", " @d/4,a/1,b/2")), None);
+    }
 
     proptest! {
         #[test]
