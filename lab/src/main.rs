@@ -142,7 +142,7 @@ enum BenchVerb {
     Scale(cli::bench_scale::ScaleArgs),
     /// What many groups cost their Sentinels, and how soon they fail over together.
     Groups(cli::bench_groups::GroupsArgs),
-    /// What a standby site costs the site that serves, and how long a switch and a takeover take.
+    /// The cost of a standby for the site that serves, and the times of a switch and a takeover.
     ///
     /// The hosts are network namespaces that the lab makes; nothing it does reaches the machine's network.
     Standby(cli::bench_standby::StandbyArgs),

@@ -17,7 +17,7 @@ impl Site {
     pub const LONGEST: usize = 32;
     /// No site.
     pub const NONE: Site = Site([0; Site::LONGEST]);
-    /// What a name may consist of, for messages.
+    /// The rule for a name, as error messages state it.
     pub const RULE: &str = "a site's name has at most 32 letters, digits, dots, hyphens and underscores";
 
     /// Parses a name. The empty one is no site.

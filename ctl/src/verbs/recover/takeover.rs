@@ -1,4 +1,4 @@
-//! What `recover` tells the operator when the site that stands by takes over.
+//! The messages of `recover` for a takeover by the site that stands by.
 //!
 //! Nobody is forgotten. The new records are so far ahead that the former site follows them when it returns.
 
