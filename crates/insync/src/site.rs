@@ -52,6 +52,11 @@ impl Site {
         self.is_named() && site.is_named() && site != *self
     }
 
+    /// Whether two members are at different sites, if this is the site that serves.
+    pub fn separates(&self, one: Site, other: Site) -> bool {
+        self.is_named() && one.or(*self) != other.or(*self)
+    }
+
     /// This site, or the `serving` one if this is none.
     #[must_use]
     pub fn or(self, serving: Site) -> Site {

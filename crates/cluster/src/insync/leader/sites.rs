@@ -28,7 +28,6 @@ impl Scene<'_> {
 
     /// Whether one site serves, and `node` is not at the same as this node.
     pub fn is_at_other_site(&self, node: &Node) -> bool {
-        let serving = self.serving_site();
-        serving.is_named() && node.site().or(serving) != self.members[self.me].site().or(serving)
+        self.serving_site().separates(node.site(), self.members[self.me].site())
     }
 }

@@ -45,7 +45,7 @@ impl Scene<'_> {
     pub(super) fn is_misplaced(&self, seat: &Seat, record: &Record, site: Site) -> bool {
         let serving = record.settings.serving;
         let is_elsewhere = match self.site_of(&seat.run_id) {
-            Some(theirs) => theirs.or(serving) != site.or(serving),
+            Some(theirs) => serving.separates(theirs, site),
             None => !record.seats.contains(seat),
         };
         serving.is_named() && is_elsewhere && !self.planted.is(Mistake::SeatsStandby)
