@@ -8,13 +8,18 @@ use std::future::Future;
 use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use redoubt_engine::config::Config;
+use redoubt_insync::Site;
 use redoubt_net::stream::Stream;
 use redoubt_net::tls::Certificates;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 const READ_BYTES: usize = 64 * 1024;
+/// TCP doubles its pause after each retransmission, so a connection can stay dead after a cut for as long as the cut has lasted. A
+/// new one works at once. This time lies just behind the fourth retransmission.
+const LONGEST_STALL: Duration = Duration::from_millis(3500);
 
 #[derive(Default)]
 enum Socket {
@@ -38,8 +43,9 @@ pub(super) enum Event {
 #[derive(Default)]
 pub(super) struct Connection {
     socket: Socket,
-    /// `tls-replication` and this node's own port, as they were when the connection was made.
-    made_with: Option<(bool, u16)>,
+    /// `tls-replication`, and this node's own port and site, as they were when the connection was made.
+    made_with: Option<(bool, u16, Site)>,
+    ends_if_stalled: bool,
     /// Bytes that were read and not yet taken by the state machine.
     pub(super) input: Vec<u8>,
     /// Bytes to be written to the master.
@@ -54,7 +60,7 @@ impl Connection {
     pub(super) fn to(host: String, port: u16, config: &Config, certificates: &Certificates) -> Connection {
         let (source, tls) = (config.bind_source_addr, config.tls_replication.then(|| certificates.clone()));
         let dial = async move { redoubt_net::dial::to_host(&host, port, source, tls.as_ref()).await };
-        let made_with = Some((config.tls_replication, config.replica_port()));
+        let made_with = Some(basis(config));
         Connection { socket: Socket::Connecting(Box::pin(dial)), made_with, ..Connection::default() }
     }
 
@@ -66,15 +72,24 @@ impl Connection {
         }
     }
 
-    /// Whether the connection is of another kind than `config` asks for, or has told the master another port.
+    /// Whether the connection is of another kind than `config` asks for, or has told the master another port or site.
     pub(super) fn is_outdated(&self, config: &Config) -> bool {
-        self.made_with.is_some_and(|then| then != (config.tls_replication, config.replica_port()))
+        self.made_with.is_some_and(|then| then != basis(config))
     }
 
     pub(super) fn stream(&self) -> Option<&Stream> {
         match &self.socket {
             Socket::Up(stream) => Some(stream),
             _ => None,
+        }
+    }
+
+    /// Chooses whether the kernel ends the connection if the master's host acknowledges nothing for [`LONGEST_STALL`].
+    pub(super) fn end_if_stalled(&mut self, ends: bool) {
+        if let (Socket::Up(stream), true) = (&self.socket, self.ends_if_stalled != ends) {
+            // Without this option the connection works too, and only takes longer to recover.
+            let _ = socket2::SockRef::from(stream.tcp()).set_tcp_user_timeout(ends.then_some(LONGEST_STALL));
+            self.ends_if_stalled = ends;
         }
     }
 
@@ -142,6 +157,10 @@ impl Connection {
             }
         }
     }
+}
+
+fn basis(config: &Config) -> (bool, u16, Site) {
+    (config.tls_replication, config.replica_port(), Site::of_zone(&config.availability_zone))
 }
 
 const CLOSED: &str = "Connection closed by the master";

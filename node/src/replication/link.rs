@@ -195,7 +195,9 @@ impl Driver {
         core.engine.running.now_ms = clock::unix_ms();
         self.carry_out(&mut core);
         if self.first.is_outdated(&core.engine.settings.config) {
-            self.event = Some(Event::Lost("tls-replication or the port of this node has changed".into()));
+            self.event = Some(Event::Lost(
+                "tls-replication, or the port or the site of this node, has changed".into(),
+            ));
         }
         self.take_event(&mut core, now_ms);
         self.carry_out(&mut core);
@@ -217,6 +219,9 @@ impl Driver {
         log::set_role(if core.engine.is_master() { log::Role::Master } else { log::Role::Replica });
         core.engine.replication.ahead_bytes = self.first.ahead_bytes();
         let replication = &core.engine.replication;
+        // Until a replica is back in its set, the loss of the master's zone may cost writes.
+        let is_streaming = replication.link().is_some_and(|link| link.state() == LinkState::Connected);
+        self.first.end_if_stalled(is_streaming && replication.feed.insync.may_add_zone());
         let link = replication.link().filter(|_| !saves_to_end(&core));
         self.listens_to = link.filter(|link| link.wants_bytes()).map(|link| link.listens_to());
         self.reads_ahead = link.map_or(0, |link| link.reads_ahead());

@@ -15,9 +15,14 @@ impl Member {
         matches!(self.role, Role::Replica) && self.serving_site().leaves_out(self.site)
     }
 
+    /// Whether this replica names its zone and may join a set, so that the set may need it for a second zone.
+    pub fn may_add_zone(&self) -> bool {
+        self.is_on() && self.zoning.own.is_known() && !self.stands_by()
+    }
+
     /// Whether one site serves, and a replica at `site` is not at the same as this node.
     pub fn is_at_other_site(&self, site: Site) -> bool {
-        self.serving_site().is_named() && self.site.or(self.serving_site()).leaves_out(site)
+        self.serving_site().separates(self.site, site)
     }
 
     /// Whether this is a master that has to make room in its set for a successor at the serving site.
