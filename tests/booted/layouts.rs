@@ -275,7 +275,7 @@ async fn gets_a_standby(mode: &str, entrance: &'static [&'static str]) {
     layout.change("redoubtctl init --join redoubt-hosts --serving-site north 10.0.0.{4,5,6}=south").await;
     layout.switches_and_takes_over().await;
 
-    layout.site.desk(&format!("for host in 10.0.0.{{4,5,6}}; do {DEPLOY} --remove $host; done")).await;
+    layout.site.desk(&format!("{DEPLOY} --remove=10.0.0.{{4,5,6}}")).await;
     layout.site.desk(&format!("sed -i /^serving-site/d redoubt-hosts/*/node-*.conf; {DEPLOY}")).await;
     layout.serves();
     let status = layout.site.desk("redoubtctl status").await;

@@ -136,3 +136,28 @@ async fn status_believes_most_listed_members_and_not_a_first_one_that_runs_alone
     status.ends(0, &[&format!("{} is named as a member", listed[0])]);
     assert!(!status.out.contains("redoubtctl recover"), "{}", status.out);
 }
+
+#[tokio::test]
+async fn a_new_shard_gets_slots_when_it_has_a_node_at_the_standby() {
+    let shape = Shape { node_timeout_ms: 5000, ..Shape::of(&node(), 1, 2) }.line("target-sync-replicas 1");
+    let shape = shape.line("serving-site north").line("availability-zone north");
+    let mut cluster = Cluster::unjoined(&shape, scratch()).await.unwrap();
+    run(&cluster, "cluster create @0 @1 @2 --replicas 2 --yes").await.ends(0, &[]);
+    let () = cluster.nodes[0].ask(&["SET", &key_in(0), "kept"]).await.unwrap();
+    for site in ["south", "north", "south"] {
+        cluster.add(&node()).await.unwrap();
+        let () =
+            cluster.nodes.last().unwrap().ask(&["CONFIG", "SET", "availability-zone", site]).await.unwrap();
+    }
+    let () = cluster.nodes[4].ask(&["CONFIG", "SET", "serving-site", "south"]).await.unwrap();
+    run(&cluster, "add @0 @3 --yes").await.ends(0, &[]);
+    run(&cluster, "add @0 @4 --shard --yes").await.ends(0, &["only when it has a node at the standby site"]);
+    run(&cluster, "cluster reshard @0 --from @0 --to @4 --slots 100 --yes")
+        .await
+        .ends(1, &["no node of the target's shard works at the standby site"]);
+    run(&cluster, "add @0 @5 --yes").await.ends(0, &[]);
+    run(&cluster, "add @0 @4 --shard --yes").await.ends(0, &["equal shares"]);
+    let owner = cluster.owner(0).await.unwrap();
+    assert_eq!(cluster.nodes[owner].ask::<String>(&["GET", &key_in(0)]).await.unwrap(), "kept");
+    assert_ne!(cluster.owner(16_383).await.unwrap(), owner);
+}

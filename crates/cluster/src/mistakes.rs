@@ -96,6 +96,10 @@ pub(super) enum Mistake {
     SeatsStandby,
     /// In-sync rule 14: a node at a site that stands by may go on after a power cut.
     StandbyRecovers,
+    /// Migration rule 6: slots are handed over before the target's standby has their keys.
+    OutrunsStandby,
+    /// Migration rule 6: a standby that takes over goes on with its migrations, and deletes keys by their records.
+    StandbyTrustsRecords,
     /// After a power cut a shard goes on as soon as one member's node is back.
     RecoversWithoutAll,
     /// After a power cut any node goes on with its copy, whatever the others hold.

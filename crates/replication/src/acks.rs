@@ -73,6 +73,12 @@ impl Feed {
         self.keepers().filter(|r| r.is_online() && r.ack_offset >= offset).count()
     }
 
+    /// Whether an online replica at the other site has acknowledged the stream up to `offset`.
+    pub fn has_standby_acked(&self, offset: u64) -> bool {
+        let is_far = |r: &&Replica| self.insync.is_at_other_site(r.options.site);
+        self.keepers().filter(is_far).any(|r| r.is_online() && r.ack_offset >= offset)
+    }
+
     /// The number of online replicas whose AOF is on disk up to `offset` (WAITAOF).
     pub fn count_fsynced(&self, offset: u64) -> usize {
         self.keepers().filter(|r| r.is_online() && r.fsynced_offset >= offset).count()

@@ -1,5 +1,6 @@
 //! Moves slots with CLUSTER MIGRATESLOTS. The two nodes do the work, and go on if this program ends.
 
+use redoubt_cluster::migration::AWAITS_STANDBY;
 use redoubt_wire::slot_set::SlotSet;
 
 use super::survey::{Node, Survey};
@@ -82,15 +83,22 @@ fn follow(
     is_meant: impl Fn(&Job) -> bool,
     watch: impl Fn(&Job),
 ) -> Result<Option<Job>> {
-    let mut job = None;
+    let (mut job, mut awaits_standby_since) = (None, None);
     admin.wait_for_work(|| {
         job = exports(node)?.into_iter().flatten().find(&is_meant);
         Ok(job.as_ref().filter(|job| !job.has_ended()).map(|job| {
             watch(job);
             // No bytes move while the target saves its snapshot before the handover, so the save counts as progress.
-            let info = target
-                .filter(|_| job.has_sent_all_keys())
-                .and_then(|target| target.link.info("INFO persistence").ok());
+            let target = target.filter(|_| job.has_sent_all_keys());
+            // So does the wait for the standby, which the target limits.
+            if target.is_some_and(|target| awaits_standby(target, job)) {
+                let since = awaits_standby_since.get_or_insert_with(|| {
+                    admin.out.say(format_args!(">>> {AWAITS_STANDBY}"));
+                    std::time::Instant::now()
+                });
+                return format!("The standby has lacked the keys for {:?}.", since.elapsed());
+            }
+            let info = target.and_then(|target| target.link.info("INFO persistence").ok());
             let saved = match info.map_or(0, |info| info.current_save_keys_processed) {
                 0 => String::new(),
                 keys => format!(", {keys} keys saved by the target"),
@@ -99,6 +107,11 @@ fn follow(
         }))
     })?;
     Ok(job)
+}
+
+fn awaits_standby(target: &Node, export: &Job) -> bool {
+    let mut jobs = list(&target.link).into_iter().flatten().flatten();
+    jobs.any(|job| job.get("name") == export.get("name") && job.get("message") == AWAITS_STANDBY)
 }
 
 /// The migration jobs in which the node is the source, ended or not.

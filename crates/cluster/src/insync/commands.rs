@@ -138,7 +138,14 @@ impl Cluster {
             let working: Vec<_> = seats.filter(|seat| node_of(seat).is_some_and(works)).collect();
             let left = working.iter().filter(|seat| node_of(seat) != Some(id));
             let is_needed = self.members.iter().any(|(_, node)| node.shard == shard && node.id != id);
+            // The voters of a site that was given up may hear of the new master a minute before they get its record.
+            let is_successor = |node: &Node| {
+                node.shard == shard && node.is_master() && node.is_up() && Some(node.id) != record.master.addr
+            };
+            let is_outdated =
+                record.settings.serving.is_named() && self.members.iter().any(|(_, node)| is_successor(node));
             if is_needed
+                && !is_outdated
                 && record.is_majority(&working.iter().copied().cloned().collect())
                 && !record.is_majority(&left.copied().cloned().collect())
             {

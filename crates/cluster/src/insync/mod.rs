@@ -57,16 +57,24 @@ use crate::members::Key;
 use crate::state::AFTER_START_MS;
 use crate::{Cluster, Ms, Now, Output};
 
+/// The standing of a new master's data. Those from outside of the set may have keys of other shards.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Successor {
+    /// The node has all that the set has acknowledged.
+    Member,
+    /// The node may lack writes, and goes on after a power cut or on an operator's order.
+    Outsider,
+    /// The same at a site that stood by, and now takes over.
+    Standby,
+}
+
 /// An action for the engine, on its part in the in-sync set.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Duty {
     /// Pass the order to `Member::obey`. After an accepted `Ask` the node is a master.
     Obey(Order),
     /// The next order begins a new term as the master: migrations start again from their records.
-    BeginTerm {
-        /// The node's data were not in the set, so they may have keys of other shards.
-        is_outsider: bool,
-    },
+    BeginTerm(Successor),
     /// Call `Member::learn_record`.
     Learn {
         /// The record's epoch.

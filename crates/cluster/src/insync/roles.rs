@@ -10,7 +10,7 @@ use redoubt_insync::{LONGEST_ACK_TIMEOUT_MS, Order, State, Step};
 use redoubt_wire::slot_set::SlotSet;
 
 use super::leader::{Draft, Purpose};
-use super::{Duty, Mode};
+use super::{Duty, Mode, Successor};
 use crate::id::NodeId;
 use crate::manual_failover::{HandOver, REPEAT_MS};
 use crate::members::Key;
@@ -59,7 +59,7 @@ impl Cluster {
             self.set_given_up(false);
         }
         if !draft.keeps_slots {
-            self.assign_duty(Duty::BeginTerm { is_outsider: draft.is_outsider });
+            self.assign_duty(Duty::BeginTerm(draft.successor));
             self.note_succession(draft);
             self.set_master_role(self.me);
             if keeps_claim {
@@ -146,7 +146,8 @@ impl Cluster {
             failover.cause = Some(cause);
             failover.was_host_silent = cause == Cause::Down
                 && self.members[master].host.explains_failover(self.config.node_timeout_ms, self.now.ms);
-            failover.was_in_sync = !draft.is_outsider && draft.record.settings.replies_wait();
+            failover.was_in_sync =
+                draft.successor == Successor::Member && draft.record.settings.replies_wait();
         }
     }
 

@@ -141,6 +141,26 @@ impl Host<'_> {
         self.data.is_kept(mark, self.replicas().count())
     }
 
+    /// The nodes of a shard at the other site. While the line is cut, they may still seem to follow a former master.
+    fn standby_of(&self, shard: NodeId) -> impl Iterator<Item = &Node> {
+        let scene = self.bus.scene();
+        scene
+            .nodes_of(shard)
+            .map(|key| &self.bus.members[key])
+            .filter(move |node| scene.is_at_other_site(node))
+    }
+
+    /// Whether a standby has a copy of the keys that come from `source`, so that ours has to get them (rule 6).
+    pub(super) fn needs_standby(&self, source: NodeId) -> bool {
+        self.node(source).is_some_and(|node| self.standby_of(node.shard).next().is_some())
+            && !self.planted(Mistake::OutrunsStandby)
+    }
+
+    /// Whether our shard has a node at the other site that has not failed.
+    pub(super) fn has_standby(&self) -> bool {
+        self.standby_of(self.me().shard).any(|node| !node.has_failed())
+    }
+
     /// The node that now represents the other shard of a job; `None` if its peer was forgotten, or has joined our shard.
     /// A shard with an in-sync set has one for as long as any of its nodes is known.
     pub(super) fn successor(&self, job: &Job) -> Option<NodeId> {

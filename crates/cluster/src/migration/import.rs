@@ -8,7 +8,15 @@ use super::{
     Answer, Delay, FOR_REPLICAS, Host, Job, Migrations, Name, Next, Outcome, Phase, Record, Request, Saving,
     Shards, Side, Stage, Verb,
 };
+use crate::Ms;
 use crate::mistakes::Mistake;
+
+/// The time that a standby gets to catch up with an import. A large one may cost it a full synchronisation.
+const STANDBY_TIMEOUT_MS: Ms = 3_600_000;
+const NO_STANDBY: &str = "no node of the target's shard works at the standby site, so a takeover would lack the slots' keys. \
+    Start one, or add one with `redoubtctl add HOST`. If that site is gone for good, run `redoubtctl deploy` with a `--remove HOST` for each of its hosts";
+/// The message of a target's job, by which tools know why no bytes move.
+pub const AWAITS_STANDBY: &str = "Waiting until the standby site has the keys";
 
 impl Migrations {
     /// Asks the owner of the slots to migrate them to this node. Returns the migration's name.
@@ -67,9 +75,13 @@ impl Migrations {
             return Err("it does not know the source as the owner of the slots");
         }
         let open = host.open_slots().common(&slots).iter().next();
-        if let Some(slot) = open.or_else(|| host.data.first_with_keys(&slots)) {
-            let why =
-                format!("slot {slot} is open on the target, or has keys there: run `redoubtctl cluster fix`");
+        let obstacle = match open.or_else(|| host.data.first_with_keys(&slots)) {
+            Some(slot) => Some(format!(
+                "slot {slot} is open on the target, or has keys there: run `redoubtctl cluster fix`"
+            )),
+            None => (host.needs_standby(from) && !host.has_standby()).then(|| NO_STANDBY.into()),
+        };
+        if let Some(why) = obstacle {
             self.job(name).into_iter().for_each(|job| job.fail(host.now, &why));
             return Ok(Answer::Refused(why));
         }
@@ -89,11 +101,16 @@ impl Migrations {
     }
 
     /// Answers [`Verb::Save`]. A snapshot may take minutes, in which the source goes on sending writes, so the answer does not wait.
-    pub(super) fn save(&mut self, name: Name) -> Answer {
+    pub(super) fn save(&mut self, host: &Host<'_>, name: Name) -> Answer {
         match self.receiving(name) {
             Ok(job) if job.is_saved() => Answer::Ok,
             Ok(job) => {
-                job.saving = Saving::Asked;
+                if job.saving == Saving::NotAsked {
+                    job.saving = match host.needs_standby(job.peer) {
+                        true => Saving::AwaitsStandby(None, host.now.ms + STANDBY_TIMEOUT_MS),
+                        false => Saving::Asked,
+                    };
+                }
                 Answer::Open
             }
             Err(refusal) => refusal,
@@ -189,7 +206,22 @@ pub(super) fn step(job: &mut Job, records: &mut Vec<Record>, host: &mut Host<'_>
             job.end(now, Outcome::Failed, "The target was replaced")
         }
         _ if !host.may_decide() => return Some(Next::Wait),
-        Phase::Receiving if job.saving == Saving::Asked => return Some(Next::Save),
+        Phase::Receiving => match job.saving {
+            Saving::AwaitsStandby(..) if !host.has_standby() => job.fail(now, NO_STANDBY),
+            Saving::AwaitsStandby(None, until) => {
+                job.saving = Saving::AwaitsStandby(Some(host.data.note(records)), until);
+                job.message = AWAITS_STANDBY.into();
+            }
+            Saving::AwaitsStandby(Some(mark), _) if host.data.is_kept_by_standby(mark) => {
+                (job.saving, job.message) = (Saving::Asked, String::new())
+            }
+            Saving::AwaitsStandby(_, until) if now.ms >= until => job.fail(
+                now,
+                "The standby site has not caught up with the keys in an hour: see `redoubtctl status`",
+            ),
+            Saving::Asked => return Some(Next::Save),
+            _ => return Some(Next::Wait),
+        },
         // No master of this shard can have answered "not taken": the set would have that answer's write instead of this record.
         Phase::Inherited if job.shards.is_some() && host.bus.has_set() => job.enter(Phase::Taking(None), now),
         Phase::Inherited if successor.is_none() => answered(job, host, Answer::Foreign),

@@ -82,10 +82,12 @@ pub enum Outcome {
     Failed,
 }
 
-/// Whether the target has the keys on its disk.
+/// Whether the target has the keys at its standby, and on its disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Saving {
     NotAsked,
+    /// The standby has to acknowledge the stream up to a mark, which is written first, before a deadline.
+    AwaitsStandby(Option<Mark>, Ms),
     Asked,
     Done,
 }

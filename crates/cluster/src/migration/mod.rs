@@ -4,7 +4,7 @@
 //!  source                                      target
 //!  Waiting    ── BEGIN ──────────────────────► Receiving   records "receiving": the slots' keys are hidden
 //!  Copying    ── keys, and writes to them ───►
-//!             ── functions, SAVE ────────────►             writes them to its disk, as its settings ask
+//!             ── functions, SAVE ────────────►             waits for its standby, and writes them to its disk
 //!  Offering   records "offered", and waits for its replicas
 //!  Holding    ── the last writes, TAKE ──────► Taking      records "taken", and waits for its replicas
 //!  Given      ◄────────────────────── taken ── Serving     claims the slots on the bus
@@ -27,6 +27,9 @@
 //! 5. **The keys are on the target's disk before the source offers them.** A target that restarts from that state finds
 //!    the record "receiving". It keeps the keys if its `nodes.conf` claims the slots; otherwise no node has received a
 //!    claim, and the source has them.
+//! 6. **The keys are also at the target's standby by then**, if the source has a standby. A new owner is known there at once, while the stream may lag. The shards
+//!    of a standby that takes over stand at different moments, so their records cannot tell how a migration ended. They drop the
+//!    records and delete nothing. Each serves the keys if the bus names its shard, and sets them aside if the bus names another.
 //!
 //! Between shards with in-sync sets (`insync`) no rule rests on the bus. "Its replicas" are then the set, and "know the new
 //! owner" means that the shard's in-sync record lists the slots accordingly. The source gives the slots up on the target's
@@ -46,6 +49,7 @@ mod sim;
 
 use std::sync::Arc;
 
+pub use import::AWAITS_STANDBY;
 use job::Saving;
 pub use job::{Job, Outcome, Phase, Progress, Side};
 pub use message::{Answer, Request, Verb};
@@ -54,6 +58,7 @@ use redoubt_wire::slot_set::SlotSet;
 pub use redoubt_wire::slot_set::{parse_ranges, ranges_text};
 
 use super::id::NodeId;
+use super::insync::Successor;
 use super::mistakes::Mistake;
 use super::{Cluster, Ms, Now};
 
@@ -76,6 +81,8 @@ pub trait Data {
     fn is_kept(&self, mark: Mark, replicas: usize) -> bool;
     /// Whether the in-sync set has acknowledged the stream up to `mark`.
     fn is_kept_by_set(&self, mark: Mark) -> bool;
+    /// Whether a replica at the other site has acknowledged the stream up to `mark`.
+    fn is_kept_by_standby(&self, mark: Mark) -> bool;
     /// Whether the in-sync set has fewer zones than `min-sync-zones`. Keys that came here would then be in one zone only.
     fn lacks_zone(&self) -> bool;
     /// The first of `slots` that has keys on this node, hidden or not.
@@ -224,12 +231,17 @@ impl Migrations {
     /// Starts all jobs again from their records, when an in-sync record makes this node the master. Another master may
     /// have acted since the jobs' last steps, and the shard's slots are now those of that record.
     ///
-    /// Data from outside the set may be old, so an `is_outsider` drops its records "taken": the slots may have moved on.
-    /// Returns whether it had any. The caller then writes the remaining records into the stream.
-    pub fn begin_term(&mut self, now: Now, is_outsider: bool) -> bool {
+    /// Data from outside the set may be old, so the node drops its records "taken": the slots may have moved on. A standby
+    /// drops all records (rule 6). Returns whether it has dropped any. The caller then writes the remaining
+    /// records into the stream.
+    pub fn begin_term(&mut self, now: Now, successor: Successor) -> bool {
         self.term += 1;
-        let dropped =
-            self.records.extract_if(.., |record| is_outsider && record.stage == Stage::Taken).count();
+        let is_outdated = |record: &mut Record| match successor {
+            Successor::Member => false,
+            Successor::Outsider => record.stage == Stage::Taken,
+            Successor::Standby => true,
+        };
+        let dropped = self.records.extract_if(.., is_outdated).count();
         for job in &mut self.jobs {
             match self.records.iter().find(|record| record.name == job.name) {
                 Some(record) => *job = Job::inherit(record, now),
@@ -350,7 +362,7 @@ impl Migrations {
             None => {
                 let answer = match request.verb {
                     Verb::Hello | Verb::Scripts => return Ok(Answer::Ok),
-                    Verb::Save => return Ok(self.save(request.name)),
+                    Verb::Save => return Ok(self.save(host, request.name)),
                     Verb::Take => return self.take(host, request),
                     Verb::Export => return Ok(self.export_on_request(host, request)),
                     Verb::Done | Verb::Cancel => return Ok(self.close(host, request)),

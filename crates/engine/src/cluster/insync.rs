@@ -1,6 +1,6 @@
 //! Where the engine's part in the in-sync set meets the bus, which gives it the orders that Sentinels give elsewhere.
 
-use redoubt_cluster::insync::Duty;
+use redoubt_cluster::insync::{Duty, Successor};
 use redoubt_cluster::migration::Data;
 use redoubt_insync::{Order, Step};
 use redoubt_wire::log::Level;
@@ -14,15 +14,15 @@ impl Engine {
         match duty {
             Duty::Obey(order) => self.obey_bus(&order),
             Duty::Learn { epoch, settings } => self.replication.feed.insync.learn_record(epoch, settings),
-            Duty::BeginTerm { is_outsider } => {
+            Duty::BeginTerm(successor) => {
                 let now = self.migration_time();
-                if self.resharding.migrations.begin_term(now, is_outsider) && self.is_master() {
+                if self.resharding.migrations.begin_term(now, successor) && self.is_master() {
                     let records = self.resharding.migrations.records().to_vec();
                     self.note(&records);
                 }
                 self.resharding.stale = true;
                 self.settle_migrations();
-                if is_outsider && self.is_master() {
+                if successor != Successor::Member && self.is_master() {
                     self.set_foreign_keys_aside(|cluster, _, occupied| cluster.foreign_slots(occupied));
                 }
             }

@@ -120,6 +120,10 @@ impl Data for Engine {
         self.replication.feed.insync.is_kept(mark) && self.is_kept_here(mark)
     }
 
+    fn is_kept_by_standby(&self, mark: Mark) -> bool {
+        self.replication.feed.has_standby_acked(mark)
+    }
+
     fn first_with_keys(&self, slots: &SlotSet) -> Option<u16> {
         slots.iter().find(|slot| self.dataset.keyspace.stored_len(*slot) > 0)
     }

@@ -368,7 +368,7 @@ fn join_cluster(
     as_shard: bool,
     leaving: &[String],
 ) -> Result<bool> {
-    let shards = Vec::from_iter(deployment.serving().filter(|it| it.member.answers()).map(|it| it.shard));
+    let mut shards = Vec::from_iter(deployment.serving().filter(|it| it.member.answers()).map(|it| it.shard));
     let first = shards
         .first()
         .ok_or("No master serves slots. A new cluster is made with `redoubtctl cluster create`.")?;
@@ -398,7 +398,24 @@ fn join_cluster(
             steps.push(add_replica(&node.address, &masters[smallest].address));
         }
         let sharing = "Exchange replicas so that no shard depends on one host, and then give all masters equal shares of the slots.";
-        steps.push((sharing.into(), Verb::part_replicas_and_share_slots(entry)));
+        let lacks_standby = |node: &&Newcomer| {
+            let shard = node.node_in(deployment).map(|it| it.shard);
+            !shard.is_some_and(|shard| deployment.replicas_of(shard).any(|it| deployment.stands_by(it)))
+        };
+        if !deployment.standby_hosts().is_empty() && masters.iter().any(lacks_standby) {
+            let text = "A shard gets slots only when it has a node at the standby site. So add a host there next, without \
+                --shard, and then repeat this command.";
+            ctl.out.say(crate::advice::wrapped("***", text));
+        } else {
+            steps.push((sharing.into(), Verb::part_replicas_and_share_slots(entry)));
+        }
+    } else if stands_by {
+        let awaits_slots = |it: &&Node| {
+            it.member.answers()
+                && !deployment.serves(it)
+                && !deployment.serving_site().leaves_out(it.member.site())
+        };
+        shards.extend(deployment.masters().filter(awaits_slots).map(|it| it.shard));
     }
     let places_of = |shard: &usize| {
         let stays = |node: &&Node| node.member.answers() && !leaving.contains(&node.member.host);
@@ -432,6 +449,13 @@ fn join_cluster(
     let texts: Vec<String> = steps.iter().map(|(text, _)| text.clone()).chain([spreading.into()]).collect();
     if !begin(ctl, deployment, newcomers, texts)? {
         return Ok(false);
+    }
+    // A new shard's first record takes the site from its master, whose file cannot know of a switch.
+    let serving = deployment.serving_site();
+    for node in
+        newcomers.iter().filter(|node| as_shard && serving.is_named() && node.node_in(deployment).is_none())
+    {
+        ctl.connect(&node.address)?.call(format!("CONFIG SET serving-site {serving}"))?;
     }
     for (_, verb) in steps {
         ctl.cluster_verb(verb)?;

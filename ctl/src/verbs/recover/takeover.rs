@@ -2,8 +2,8 @@
 //!
 //! Nobody is forgotten. The new records are so far ahead that the former site follows them when it returns.
 
+use redoubt_admin::deployment::Deployment;
 use redoubt_admin::deployment::maintenance::span;
-use redoubt_admin::deployment::{Deployment, Mode};
 use redoubt_admin::terminal::printable;
 use serde_json::json;
 
@@ -37,10 +37,6 @@ pub fn explain(ctl: &Ctl, deployment: &Deployment, shards: &[usize]) {
     };
     ctl.out.say(wrapped("***", &printable(&reach)));
     ctl.out.record("takeover", json!({"site": standby.name(), "data_time_ms": time_ms}));
-    if deployment.mode == Mode::Cluster && deployment.serving().count() > 1 {
-        let warning = "Slots that were moving between shards at that time, or have moved since, may lack keys of any age.";
-        ctl.out.say(wrapped("[WARNING]", warning));
-    }
     let warning = format!(
         "This cannot stop {other}. If that is only cut off from here, or starts again before the line works, it takes writes too. So \
          keep its hosts or its clients stopped until the line is back. It then sets the writes aside that {standby} lacks, and stands by."

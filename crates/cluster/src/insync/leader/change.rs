@@ -14,6 +14,7 @@ use redoubt_wire::slot_set::SlotSet;
 use super::plan::Plan;
 use super::{Action, Leader, Purpose, Scene};
 use crate::id::NodeId;
+use crate::insync::Successor;
 use crate::insync::note::{ShardRecord, Verb, node_of};
 use crate::mistakes::Mistake;
 use crate::{Level, Ms};
@@ -63,8 +64,8 @@ struct Round {
 pub(crate) struct Draft {
     pub plan: Plan,
     pub record: Arc<ShardRecord>,
-    /// This node's data were not in the set of the record before.
-    pub is_outsider: bool,
+    /// The standing of this node's data under the record before.
+    pub successor: Successor,
     /// The shard's slots are those that this master has now, not those of the record before.
     pub keeps_slots: bool,
     /// This node was told the record before as its master, and has only restarted since.
@@ -336,7 +337,16 @@ impl Leader {
         // A takeover that was interrupted is repeated as a reappointment too.
         let was_told = base.zip(scene.own_kept()).is_some_and(|(base, kept)| kept.told >= base.appointed);
         let (resumes, hush_ms) = (plan.purpose == Purpose::Reappoint && was_told, scene.hush_ms(&plan));
-        Some(Draft { plan, record, is_outsider, keeps_slots, resumes, hush_ms, lossless_since })
+        // In the middle of a switch, the record names the new site already, and the voters are still at the lost one.
+        let mut voters = base.iter().flat_map(|base| base.seated()).filter_map(|id| scene.members.find(&id));
+        let takes_over = scene.stands_by(scene.me)
+            || (!plan.needs_majority && voters.any(|key| scene.is_at_other_site(&scene.members[key])));
+        let successor = match is_outsider {
+            false => Successor::Member,
+            true if takes_over && !scene.planted.is(Mistake::StandbyTrustsRecords) => Successor::Standby,
+            true => Successor::Outsider,
+        };
+        Some(Draft { plan, record, successor, keeps_slots, resumes, hush_ms, lossless_since })
     }
 }
 

@@ -239,11 +239,12 @@ impl Scene<'_> {
         // The files may have lost how a migration ended. Then the slots' owner is a matter for a person.
         let is_replaced = base.master.addr != Some(self.id());
         if self.slots_after_loss(Some(&base.slots), is_replaced) != *base.slots {
-            return Err(
+            let fullest = self.view_of_all_sites(base, 0).fuller_than(self.me).unwrap_or(self.me);
+            return Err(format!(
                 "the set is back from a power cut, but slots of this shard were moving. Start the other \
-                shards, and run `redoubtctl recover`, or CLUSTER FAILOVER ACCEPT-LOSS on this node, which has the fullest copy"
-                    .into(),
-            );
+                shards, and run `redoubtctl recover`, or CLUSTER FAILOVER ACCEPT-LOSS on {}, which has the fullest copy",
+                self.node_name(fullest)
+            ));
         }
         let mut plan = Plan::new(Purpose::Replace(Cause::PowerCut), me, base.settings);
         plan.required.insert(self.id());

@@ -127,7 +127,10 @@ fn a_member_is_elected_asks_its_engine_and_is_told_only_what_a_majority_has_writ
     assert!(stage.run(5003).is_empty());
     stage.agree(*step);
     let [Action::Tell { draft, is_new: true }] = &stage.run(5004)[..] else { panic!() };
-    assert_eq!((draft.hush_ms, draft.lossless_since, draft.is_outsider), (1000, Some(6), false));
+    assert_eq!(
+        (draft.hush_ms, draft.lossless_since, draft.successor),
+        (1000, Some(6), crate::insync::Successor::Member)
+    );
 }
 
 #[test]

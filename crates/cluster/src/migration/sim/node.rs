@@ -45,6 +45,10 @@ impl Data for Store {
         unreachable!("shards with in-sync sets run in the cluster's simulator")
     }
 
+    fn is_kept_by_standby(&self, _: Mark) -> bool {
+        unreachable!("shards with a standby run in the cluster's simulator")
+    }
+
     fn may_write(&self) -> bool {
         self.master.is_none() && !self.paused
     }

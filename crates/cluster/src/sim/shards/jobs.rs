@@ -31,6 +31,8 @@ struct View<'a> {
     dataset: &'a mut Dataset,
     member: &'a Member,
     feeds: &'a BTreeMap<usize, Feed>,
+    /// The hosts at the other site.
+    standby: std::ops::Range<usize>,
     is_master: bool,
     is_paused: bool,
     first_slots: Vec<u16>,
@@ -56,6 +58,10 @@ impl Data for View<'_> {
         self.feeds.values().filter(|feed| feed.acknowledged.0 >= mark).count() >= replicas
     }
 
+    fn is_kept_by_standby(&self, mark: Mark) -> bool {
+        self.feeds.range(self.standby.clone()).any(|(_, feed)| feed.acknowledged.0 >= mark)
+    }
+
     fn lacks_zone(&self) -> bool {
         self.member.lacks_zone()
     }
@@ -79,13 +85,14 @@ impl World {
     ) -> Option<R> {
         self.take_orders(host);
         let first_slots = (0..self.shards.keys.len()).map(|key| self.first_slot(key)).collect();
-        let now = self.hosts[host].clock(self.now);
+        let (now, all) = (self.hosts[host].clock(self.now), self.plan.nodes());
+        let standby = if self.plan.site_of(host) == 0 { all / 2..all } else { 0..all / 2 };
         let Some(crate::sim::machine::Machine::Ours(bus)) = &mut self.hosts[host].machine else {
             return None;
         };
         let Store { jobs, dataset, member, feeds, master, paused_until, .. } = &mut self.shards.stores[host];
         let (is_master, is_paused) = (master.is_none(), *paused_until > now.ms);
-        let data = &mut View { dataset, member, feeds, is_master, is_paused, first_slots };
+        let data = &mut View { dataset, member, feeds, standby, is_master, is_paused, first_slots };
         let result =
             act(&mut jobs.migrations, &mut Host { bus, data, now, timeout_ms: 3000, pause_timeout_ms: 1000 });
         self.ask(host, |_, _| ());

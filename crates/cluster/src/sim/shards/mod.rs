@@ -35,6 +35,7 @@ mod sparse;
 mod start;
 mod store;
 mod stories;
+mod takeovers;
 mod tests;
 mod votes;
 
@@ -92,6 +93,8 @@ pub(super) struct Shards {
     promise: Promise,
     /// The stream at each write that a set has acknowledged, also if a loss was accepted since.
     told_of: Vec<promise::Chain>,
+    /// The keys that nodes have set aside since other shards own their slots, with their values.
+    aside: Vec<(usize, promise::Chain)>,
     votes: votes::Votes,
     /// The copies as which nodes have started after a power cut, with their files.
     returned_files: Vec<CopyId>,

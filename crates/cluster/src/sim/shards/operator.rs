@@ -303,7 +303,7 @@ impl World {
                 hosts.iter().map(|host| self.shards.stores[*host].member.terms().epoch).max().unwrap_or(0);
             let mut members = record.as_ref().map(|record| self.members_of(record)).unwrap_or_default();
             members.retain(|member| hosts.contains(member));
-            let says = |what| bus.describe_insync().iter().any(|(_, text)| text.contains(what));
+            let says = |what: &str| bus.describe_insync().iter().any(|(_, text)| text.contains(what));
             let is_stuck = match &record {
                 Some(record) => {
                     let has_files = self
@@ -317,7 +317,8 @@ impl World {
                 None => knows_set && bus.has_set(),
             };
             let is_held_up = says("holds more than this master");
-            let is_advised = says("on this node, which has the fullest copy");
+            let is_named = |other: &usize| says(&format!("{}), which has the fullest copy", self.id(*other)));
+            let advised = hosts.iter().copied().find(is_named);
             if says("cannot take part") || says("restarted in a migration") {
                 self.configure_set(host, 0);
             } else if says("give it CLUSTER REPLICATE") && bus.members[bus.me].slot_count == 0 {
@@ -333,8 +334,10 @@ impl World {
                 self.ask(host, |bus, now| bus.command(now, Command::Resign(false)));
             }
             let best = members.first().copied().or(self.host_with_fullest_copy(&hosts));
-            if (is_stuck && (best == Some(host) || is_advised)) || is_held_up {
+            if (is_stuck && best == Some(host)) || is_held_up {
                 self.accept_loss_on(host);
+            } else if let Some(advised) = advised.filter(|_| is_stuck) {
+                self.accept_loss_on(advised);
             }
         }
     }

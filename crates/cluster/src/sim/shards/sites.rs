@@ -24,7 +24,7 @@ pub(in crate::sim) fn site(number: usize) -> Site {
 }
 
 impl Plan {
-    fn on_two_sites(self) -> Plan {
+    pub(super) fn on_two_sites(self) -> Plan {
         let with_site = |sets: Sets| Sets {
             settings: Settings { target: sets.settings.target.max(1), serving: site(0), ..sets.settings },
             toggles: false,
@@ -46,7 +46,7 @@ impl Plan {
 }
 
 impl World {
-    fn hosts_at(&self, number: usize) -> Vec<usize> {
+    pub(super) fn hosts_at(&self, number: usize) -> Vec<usize> {
         (0..self.hosts.len()).filter(|host| self.plan.site_of(*host) == number).collect()
     }
 
@@ -59,7 +59,7 @@ impl World {
     }
 
     /// `CONFIG SET serving-site` on the master of a host's shard.
-    fn name_serving_site(&mut self, host: usize, number: usize) {
+    pub(super) fn name_serving_site(&mut self, host: usize, number: usize) {
         let Some(master) = self.master_of(host) else { return };
         let store = &mut self.shards.stores[master];
         if store.member.is_serving() {
@@ -107,7 +107,8 @@ impl World {
     fn switch_to(&mut self, number: usize) -> bool {
         let has_both = |world: &World, host| {
             let sites = world.shard_hosts(host).into_iter().map(|other| world.plan.site_of(other));
-            sites.filter(|other| *other == number).count() * 2 == world.plan.replicas + 1
+            let (here, there): (Vec<usize>, Vec<usize>) = sites.partition(|other| *other == number);
+            here.len() * 2 == world.plan.replicas + 1 && here.len() == there.len()
         };
         // A node that has lost its volume may have joined another shard.
         if !self.is_at_rest() || !(0..self.hosts.len()).all(|host| has_both(self, host)) {
@@ -144,7 +145,14 @@ impl World {
         if self.rng.random() {
             self.hosts_at(serving).into_iter().for_each(|host| self.kill(host, true));
         }
-        let standby = self.hosts_at(1 - serving);
+        self.take_over(1 - serving);
+        self.recover();
+        self.require(self.has_all_masters_at(1 - serving), "the site that was given up serves again");
+    }
+
+    /// Orders the nodes of a site to go on without the other.
+    pub(super) fn take_over(&mut self, number: usize) {
+        let standby = self.hosts_at(number);
         let lacks_master = |world: &World, host: usize| {
             let serves = |other: &usize| world.bus(*other).is_some_and(|bus| bus.serves_set());
             !world.shard_hosts(host).iter().filter(|other| standby.contains(other)).any(serves)
@@ -157,11 +165,9 @@ impl World {
         }
         self.require(!standby.iter().any(|host| lacks_master(self, *host)), "the standby does not take over");
         self.wait_out(self.plan.node_timeout_ms);
-        self.recover();
-        self.require(self.has_all_masters_at(1 - serving), "the site that was given up serves again");
     }
 
-    fn wait_out(&mut self, for_ms: Ms) {
+    pub(super) fn wait_out(&mut self, for_ms: Ms) {
         self.run_until(self.now + for_ms, |_| false);
     }
 }
@@ -250,4 +256,22 @@ fn after_a_power_cut_the_standby_stays_a_replica_although_it_has_more() {
         assert_eq!(world.has_all_masters_at(0), planted.is_none());
         assert!(world.outage(1000).is_some());
     }
+}
+
+#[test]
+fn after_a_power_cut_in_a_migration_the_advice_names_the_standby_if_that_has_more() {
+    let mut world = World::in_service(0, with_files(2, 3, true).on_two_sites());
+    world.migrate(0);
+    world.run_until(world.now + 2000, |world| world.shards.promise.has_handed_over);
+    world.hosts_at(0).into_iter().for_each(|host| world.kill(host, false));
+    world.hosts_at(0).into_iter().for_each(|host| world.start(host));
+    world.wait_out(5000);
+    let buses = world.hosts_at(0).into_iter().filter_map(|host| world.bus(host));
+    let advice = Vec::from_iter(buses.flat_map(|bus| bus.describe_insync()).map(|(_, text)| text));
+    let is_named = |host: &usize| {
+        let ending = format!("{}), which has the fullest copy", world.id(*host));
+        advice.iter().any(|text| text.ends_with(&ending))
+    };
+    let named = world.hosts_at(1).into_iter().find(is_named).expect("the advice names a node of the standby");
+    assert!(world.order(named, Command::Failover(Takeover::AcceptLoss)));
 }

@@ -17,7 +17,7 @@ use super::jobs::Jobs;
 use super::links::{Feed, Uplink};
 use super::promise::{Chain, Reply};
 use crate::id::NodeId;
-use crate::insync::{Duty, Records};
+use crate::insync::{Duty, Records, Successor};
 use crate::message::Text;
 use crate::migration::{Record, Service};
 use crate::sim::world::World;
@@ -97,8 +97,6 @@ pub(super) struct Store {
     pub doubts: Vec<(Ms, Reply)>,
     reported: Option<Summary>,
     loaded_offset: u64,
-    /// The next order tells a node outside of the set that it is the master.
-    is_outsider: bool,
 }
 
 impl Dataset {
@@ -150,7 +148,6 @@ impl Store {
             doubts: Vec::new(),
             reported: None,
             loaded_offset: 0,
-            is_outsider: false,
         }
     }
 
@@ -343,11 +340,13 @@ impl World {
                 Output::HoldWrites { for_ms } => (store.paused_until, holds) = (self.now + for_ms, true),
                 Output::ReleaseWrites => store.paused_until = 0,
                 Output::InSync(Duty::Learn { epoch, settings }) => store.member.learn_record(epoch, settings),
-                Output::InSync(Duty::BeginTerm { is_outsider }) => {
-                    store.is_outsider = is_outsider;
-                    if store.jobs.migrations.begin_term(self.hosts[host].clock(self.now), is_outsider) {
+                Output::InSync(Duty::BeginTerm(successor)) => {
+                    if store.jobs.migrations.begin_term(self.hosts[host].clock(self.now), successor) {
                         store.dataset.records = store.jobs.migrations.records().to_vec();
                         store.dataset.stream.grow();
+                    }
+                    if successor != Successor::Member {
+                        self.set_foreign_keys_aside(host);
                     }
                     self.shards.promise.failovers += 1;
                 }
@@ -385,7 +384,7 @@ impl World {
     fn obey(&mut self, host: usize, order: &Order) {
         let store = &mut self.shards.stores[host];
         let obeyed = store.member.obey(self.now, store.dataset.offset(), order);
-        let (is_outsider, shard) = (std::mem::take(&mut store.is_outsider), store.map.shard);
+        let shard = store.map.shard;
         self.trace_engine(host, || format!("{order}: {obeyed:?}"));
         match (&order.step, obeyed) {
             (Step::Ask(..), Ok(())) => self.promote(host),
@@ -394,8 +393,7 @@ impl World {
                     self.meet_doom(host);
                 }
                 let Some(bus) = self.bus(host) else { return };
-                let (keys, foreign) =
-                    (self.keys_in(&bus.members[bus.me].slots), bus.foreign_slots(&SlotSet::full()));
+                let keys = self.keys_in(&bus.members[bus.me].slots);
                 let has_redis = bus.members.replicas_of(bus.me).any(|(_, node)| !node.refusals);
                 if has_redis && bus.record().is_some_and(|record| record.is_first) {
                     self.checks
@@ -408,9 +406,6 @@ impl World {
                     let is_moving = others.any(|store| !store.dataset.records.is_empty());
                     self.shards.promise.is_over |= is_moving || self.has_slots_between_records();
                     self.shards.promise.losses += 1;
-                }
-                if is_outsider {
-                    self.drop_keys(host, &foreign);
                 }
                 if is_loss || !settings.is_on() {
                     self.shards.promise.end(shard, order.epoch, keys.into_iter());
