@@ -9,7 +9,8 @@ use crate::{CHART, Mode, block, containing, must, on_kubernetes, rounds, tasks, 
 in_both_modes!(
     each_one_needs_no_other_command,
     backups_work_and_the_data_outlive_the_release,
-    tls_can_be_left_out
+    tls_can_be_left_out,
+    zones_come_from_the_labels_of_the_machines
 );
 
 #[test]
@@ -17,7 +18,8 @@ fn with_kubernetes_the_server_accepts_both_modes_and_the_defaults_serve() {
     on_kubernetes(|| {
         let release = Release::new(Mode::Sentinel);
         for mode in ["sentinel", "cluster"] {
-            let values = format!("--set mode={mode},networkPolicy.enabled=true,backup.claim=backups");
+            let values =
+                format!("--set mode={mode},networkPolicy.enabled=true,backup.claim=backups,zoneLabel=zone");
             // Helm's own dry run sends no object to the server.
             let file =
                 release.file("all.yaml", &must(release.helm(&format!("template redoubt {CHART} {values}"))));
@@ -130,4 +132,15 @@ fn tls_can_be_left_out(mode: Mode) {
         "--set tls.enabled=false"
     });
     follow(&release, &notes);
+}
+
+fn zones_come_from_the_labels_of_the_machines(mode: Mode) {
+    let release = Release::installed(mode);
+    let writers = Writers::start(&release);
+    release.upgrade("--set zoneLabel=topology.kubernetes.io/zone");
+    until(|| release.ctl("status --strict"));
+    for zone in ["zone1", "zone2", "zone3"] {
+        must(release.ctl(&format!("can-stop {zone}")));
+    }
+    writers.check("a change of the zones");
 }

@@ -55,6 +55,11 @@ impl Api {
         self.request("GET", &self.path_of(name), None)
     }
 
+    /// A machine, which Kubernetes calls a Node, or null if there is none of this name.
+    pub fn machine(&self, name: &str) -> Result<Value> {
+        self.request("GET", &format!("/api/v1/nodes/{name}"), None)
+    }
+
     /// Merges labels or annotations into those of a pod, if it exists.
     pub fn mark(&self, pod: &str, metadata: &Value) -> Result {
         self.request("PATCH", &self.path_of(pod), Some(json!({"metadata": metadata}))).map(drop)

@@ -17,6 +17,7 @@ mod rollout;
 mod room;
 mod shards;
 mod volumes;
+mod zone;
 
 use redoubt_admin::Result;
 use redoubt_admin::options::{Options, Target};
@@ -28,6 +29,8 @@ use crate::ctl::Ctl;
 pub enum Verb {
     /// Reload a pod's members when their files change, label the master's pod, create a cluster, and bring an emptied node back
     Companion(companion::Arguments),
+    /// Before a pod's node starts, write its zone from a label of its machine
+    Zone(zone::Arguments),
     /// Before an upgrade, take masters and slots off the pods that will go
     Prepare {
         #[command(flatten)]
@@ -60,6 +63,7 @@ pub fn run(options: &Options, verb: &Verb) -> Result {
     let options = &Options { json: true, ..options.clone() };
     match verb {
         Verb::Companion(args) => companion::run(options, args),
+        Verb::Zone(args) => zone::run(args),
         Verb::Prepare { hook, fixed, memory } => hooks::prepare(options, hook, fixed, memory),
         Verb::MakeWay { hook, fixed } => hooks::make_way(hook, fixed),
         Verb::Settle(hook) => hooks::settle(options, hook),

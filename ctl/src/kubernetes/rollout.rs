@@ -55,7 +55,11 @@ impl Pod {
             };
         let is_outdated = metadata["labels"]["controller-revision-hash"] != set["status"]["updateRevision"];
         let containers = list("initContainerStatuses").chain(list("containerStatuses"));
-        let failures = containers.filter(|it| it["state"]["running"].is_null()).flat_map(|it| {
+        let is_well = |it: &&Value| {
+            it["state"]["running"].is_object()
+                || (it["name"] == "zone" && it["state"]["terminated"]["exitCode"] == 0)
+        };
+        let failures = containers.filter(|it| !is_well(it)).flat_map(|it| {
             [&it["state"]["terminated"], &it["lastState"]["terminated"], &it["state"]["waiting"]]
         });
         let mut reports = list("conditions").filter(|it| it["type"] == "PodScheduled").chain(failures);
@@ -145,6 +149,17 @@ mod tests {
         assert!(broken(&all).is_some());
         all[0].complaint = Some("Bad directive".into());
         assert!(broken(&all).is_none());
+    }
+
+    #[test]
+    fn a_failure_to_read_the_zone_counts_only_until_that_has_succeeded() {
+        for (code, complaint) in [(1, Some("403")), (0, None)] {
+            let state =
+                |code: u8, message| serde_json::json!({"terminated": {"exitCode": code, "message": message}});
+            let zone = serde_json::json!({"name": "zone", "state": state(code, None), "lastState": state(1, Some("403"))});
+            let pod = serde_json::json!({"status": {"initContainerStatuses": [zone]}});
+            assert_eq!(Pod::new("a".into(), &pod, &Value::Null, Utc::now()).complaint.as_deref(), complaint);
+        }
     }
 
     #[test]

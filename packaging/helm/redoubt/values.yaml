@@ -84,7 +84,10 @@ resources:
 spread:
   machines: DoNotSchedule
   zones: ScheduleAnyway
-# The pod's field that becomes `availability-zone`. Masters choose in-sync replicas and voters that differ in it.
+# The label that names each machine's zone, such as topology.kubernetes.io/zone. Masters choose in-sync replicas and voters in
+# other zones. The chart then makes a ClusterRole, by which pods may read machines. Leave it empty if all are in one zone.
+zoneLabel: ""
+# Without that label, this field of the pod is its zone. So each machine counts as one.
 zoneField: spec.nodeName
 nodeSelector: {}
 tolerations: []

@@ -62,7 +62,7 @@ cluster-require-full-coverage no
 cluster-replica-validity-factor 0
 {{- else }}
 recover-after-power-cut yes
-cluster-down-on-silent-host {{ div .Values.downAfterMs 10 | max 300 }}
+cluster-down-on-silent-host {{ div .Values.downAfterMs 10 | max (empty .Values.zoneLabel | ternary 300 800) }}
 {{- end }}
 cluster-enabled yes
 cluster-node-timeout {{ int .Values.downAfterMs }}
@@ -90,7 +90,7 @@ sentinel down-on-refused {{ $master }} 50
 sentinel promote-any-replica {{ $master }} yes
 {{- else }}
 sentinel recover-after-power-cut {{ $master }} yes
-sentinel down-on-silent-host {{ $master }} {{ div .Values.downAfterMs 10 | max 300 }}
+sentinel down-on-silent-host {{ $master }} {{ div .Values.downAfterMs 10 | max (empty .Values.zoneLabel | ternary 300 800) }}
 {{- end }}
 sentinel strict-trust yes
 {{ .Values.sentinelConfig }}

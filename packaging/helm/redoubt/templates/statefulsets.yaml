@@ -63,7 +63,7 @@ spec:
           maxSkew: 1
           whenUnsatisfiable: {{ .Values.spread.machines }}
           labelSelector: {matchLabels: {redoubt/shard: {{ $set }}}}
-        - topologyKey: topology.kubernetes.io/zone
+        - topologyKey: {{ .Values.zoneLabel | default "topology.kubernetes.io/zone" }}
           maxSkew: 1
           whenUnsatisfiable: {{ .Values.spread.zones }}
           labelSelector: {matchLabels: {redoubt/shard: {{ $set }}}}
@@ -75,6 +75,21 @@ spec:
           labelSelector: {matchLabels: {redoubt/member-of: {{ $name }}}}
         {{- end }}
       initContainers:
+        {{- if .Values.zoneLabel }}
+        - name: zone
+          {{- include "redoubt.container" . | nindent 10 }}
+          command: [redoubtctl, kubernetes, zone]
+          args:
+            {{- include "redoubt.arguments" . | nindent 12 }}
+            - --machine=$(MACHINE)
+            - --label={{ .Values.zoneLabel }}
+          env:
+            - {name: MACHINE, valueFrom: {fieldRef: {fieldPath: spec.nodeName}}}
+          resources: {{ toJson .Values.resources.companion }}
+          volumeMounts:
+            - {name: run, mountPath: /run/redoubt}
+            - {name: account, mountPath: /run/kubernetes}
+        {{- end }}
         - name: companion
           restartPolicy: Always
           {{- include "redoubt.container" . | nindent 10 }}
@@ -128,8 +143,13 @@ spec:
             - --include
             - /etc/redoubt/$(POD).conf
             {{- end }}
+            {{- if .Values.zoneLabel }}
+            - --include
+            - /run/redoubt/zone.conf
+            {{- else }}
             - --availability-zone
             - $(ZONE)
+            {{- end }}
           env:
             - {name: POD, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
             {{- if not $hasSentinels }}
@@ -163,6 +183,8 @@ spec:
               - {path: node.conf, fieldRef: {fieldPath: "metadata.annotations['redoubt/node.conf']"}}
         {{- if $hasSentinels }}
               - {path: sentinel.conf, fieldRef: {fieldPath: "metadata.annotations['redoubt/sentinel.conf']"}}
+        {{- end }}
+        {{- if or $hasSentinels .Values.zoneLabel }}
         {{- include "redoubt.account" . | nindent 8 }}
         {{- end }}
 ---
