@@ -232,13 +232,11 @@ async fn hosts(mode: &'static str) {
     life.change("an emptied host", DEPLOY).await;
     life.lose(2).await;
     life.site.refuses(DEPLOY, "10.0.0.3 is out of reach").await;
-    life.change(
-        "a dead host replaced",
-        &format!("redoubtctl init --join redoubt-hosts --replaces 10.0.0.3 10.0.0.5; {DEPLOY}"),
-    )
-    .await;
+    let replacement = format!("redoubtctl init --join redoubt-hosts --replaces 10.0.0.3 10.0.0.5; {DEPLOY}");
+    let said = life.change("a dead host replaced", &replacement).await;
     life.site.matches().await;
     if mode == SENTINELS {
+        redoubt_manual::check_output("docs/hosts.md", "replace", &said);
         life.site.desk("redoubtctl -y switchover --to 10.0.0.4").await;
         life.site.terminals[1].repeat("redoubtctl status --strict").await;
     }

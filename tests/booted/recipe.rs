@@ -6,6 +6,7 @@ use std::fs;
 use futures_util::future::join_all;
 use redoubt_lab::netns::Host;
 use redoubt_lab::wait;
+use redoubt_manual::check_output;
 
 use super::machine::{LIMIT, as_root, sources};
 use super::site::Site;
@@ -28,15 +29,17 @@ impl Site {
         site
     }
 
-    /// Types a section of the manual.
-    async fn follow(&mut self, page: &str, heading: &str) {
+    /// Types a section of the manual, and returns its output.
+    async fn follow(&mut self, page: &str, heading: &str) -> String {
+        let mut shown = String::new();
         for (on, block) in blocks(page, heading) {
-            self.run(on, &block).await;
+            shown += &self.run(on, &block).await;
         }
+        shown
     }
 
     /// Types a block on the machines it is meant for. The commands that only look are repeated until they find no fault.
-    async fn run(&mut self, on: On, block: &str) {
+    async fn run(&mut self, on: On, block: &str) -> String {
         let terminals = match on {
             On::EachHost => &mut self.terminals[..HOSTS],
             On::FirstHost => &mut self.terminals[..1],
@@ -48,7 +51,9 @@ impl Site {
             // The reader agrees to each plan.
             false => terminal.run(&block.replace("redoubtctl deploy", "echo yes | redoubtctl deploy")).await,
         }));
-        println!("{on:?}:\n{block}{}", shown.await.join("---\n"));
+        let shown = shown.await.join("---\n");
+        println!("{on:?}:\n{block}{shown}");
+        shown
     }
 
     /// The host that holds the virtual IP, once the deployment has no finding.
@@ -106,7 +111,7 @@ fn with_booted_systemd_and_with_dpkg_and_with_sshd_sentinels_are_set_up_and_fail
 
 async fn sentinels() {
     let mut site = Site::with_packages().await;
-    site.follow(START, SENTINELS).await;
+    check_output(START, "deploy", &site.follow(START, SENTINELS).await);
     site.desk("echo 'lease-ms: [' >>redoubt-hosts/10.0.0.1/vip-hook.yaml").await;
     site.refuses("redoubtctl deploy --yes", "vip-hook.yaml").await;
     site.desk("sed -i '$d' redoubt-hosts/10.0.0.1/vip-hook.yaml").await;
@@ -146,11 +151,17 @@ async fn sentinels() {
     println!("outages: {:?}", site.outages_ms());
 
     // When two hosts are gone, one command brings service back, at the virtual IP too.
-    let survivor = (site.holder().await + 1) % HOSTS;
-    for host in (0..HOSTS).filter(|host| *host != survivor) {
-        site.machines[host].run(&["ip", "link", "set", "eth0", "down"]);
-    }
+    let status = site.terminals[0].repeat(STATUS).await;
+    let spare = status.lines().find(|line| line.contains(" following ")).expect("a spare");
+    let survivor = (0..HOSTS).find(|host| spare.starts_with(&format!("10.0.0.{}:", host + 1))).unwrap();
+    let set_link = |host: usize, state| site.machines[host].run(&["ip", "link", "set", "eth0", state]);
+    // The spare leaves first, so that it does not join the set while the others go.
+    (0..HOSTS).for_each(|next| drop(set_link((survivor + next) % HOSTS, "down")));
+    set_link(survivor, "up");
+    let advice = "sudo redoubtctl status >status; cat status; grep -q 'Outage (no-quorum)' status";
+    check_output("docs/troubleshooting.md", "outage", &site.terminals[survivor].repeat(advice).await);
     let said = site.terminals[survivor].run("sudo redoubtctl recover --yes").await;
+    check_output("docs/troubleshooting.md", "recover", &said);
     assert!(said.contains("[OK] Writes are taken again") && !said.contains("put this line"), "{said}");
     site.beats().await;
 }

@@ -27,6 +27,7 @@ mod standby;
 mod status;
 mod truth;
 mod turns;
+mod tutorial;
 mod unfinished;
 mod verify;
 

@@ -25,7 +25,7 @@ pub const BATCH: usize = 12;
 /// A deployment, and the writes that it has acknowledged. Each write makes a new key, whose name decides its value.
 pub struct Site {
     pub rig: Rig,
-    mode: Mode,
+    pub mode: Mode,
     /// The number of keys of each tag.
     pub written: usize,
     links: HashMap<SocketAddr, MultiplexedConnection>,

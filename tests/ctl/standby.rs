@@ -7,11 +7,13 @@ use redoubt_lab::compare::disks::files_under;
 use redoubt_lab::compare::results::Mode;
 use redoubt_lab::compare::rig::{End, Rig};
 use redoubt_lab::netns::isolated;
+use redoubt_lab::server::Server;
 use redoubt_lab::wait;
 use tokio::io::{AsyncBufReadExt, BufReader};
 
+use crate::archive::follows_the_serving_site;
 use crate::site::{LIMIT, Site, TAGS};
-use crate::{program, scratch};
+use crate::{Run, program, scratch};
 
 const NORTH: [usize; 3] = [0, 1, 2];
 const SOUTH: [usize; 3] = [3, 4, 5];
@@ -35,10 +37,11 @@ macro_rules! in_both_modes {
 in_both_modes!(
     a_switch_can_be_killed_at_each_step_and_copies_nothing: switches,
     the_standby_takes_over_and_the_other_site_keeps_its_last_writes_and_follows: takes_over,
-    a_site_that_is_lost_in_the_middle_of_a_switch_is_not_forgotten: loses_site_in_switch
+    a_site_that_is_lost_in_the_middle_of_a_switch_is_not_forgotten: loses_site_in_switch,
+    the_archive_follows_a_switch_and_a_takeover: follows_the_serving_site
 );
 
-fn tell(test: &str, mode: Mode, story: impl AsyncFnOnce(&mut Site)) {
+fn tell(test: &str, mode: Mode, story: impl AsyncFnOnce(Site)) {
     isolated(&format!("standby::{test}"), || {
         tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
             let scratch = scratch();
@@ -46,7 +49,7 @@ fn tell(test: &str, mode: Mode, story: impl AsyncFnOnce(&mut Site)) {
                 Site::on(Rig::start_with_standby(mode, scratch.path()).await.unwrap(), mode, scratch);
             site.write().await.unwrap();
             site.is_served_by("north", &[]).await;
-            story(&mut site).await;
+            story(site).await;
         });
     });
 }
@@ -78,6 +81,21 @@ impl Site {
         }
     }
 
+    /// Compares a run with the manual, which shows those under Sentinels.
+    fn shows(&self, name: &str, run: &Run) {
+        if self.mode == Mode::Sentinel {
+            redoubt_manual::check_output("docs/standby.md", name, &run.out);
+        }
+    }
+
+    pub async fn await_advice_to_recover(&self) {
+        let advises = async || {
+            let status = self.ctl(&["status"]).await;
+            if status.out.contains("redoubtctl recover") { Ok(()) } else { Err(status.out) }
+        };
+        wait::calmly_until("status advises a takeover", LIMIT, advises).await.unwrap();
+    }
+
     async fn full_synchronisations(&self) -> Vec<String> {
         let mut counts = Vec::new();
         for node in self.rig.nodes() {
@@ -99,9 +117,14 @@ impl Site {
     }
 }
 
-async fn switches(site: &mut Site) {
+async fn switches(mut site: Site) {
     let copies = site.full_synchronisations().await;
-    site.ctl(&["status"]).await.ends(0, &["Site north serves. Site south stands by, and is"]);
+    let is_calm = async || match site.ctl(&["status"]).await {
+        run if run.out.contains("s behind") && run.out.contains("No findings") => Ok(run),
+        run => Err(run.out),
+    };
+    let status = wait::calmly_until("status has no findings", LIMIT, is_calm).await.unwrap();
+    site.shows("status", status.ends(0, &["Site north serves. Site south stands by, and is"]));
     site.ctl(&["can-stop", "south"]).await.ends(0, &[]);
     site.ctl(&["can-stop", "north"]).await.ends(3, &["switch-site"]);
     site.ctl(&["switch-site", "west"]).await.ends(3, &["No member of site west answers", "north, south"]);
@@ -115,7 +138,8 @@ async fn switches(site: &mut Site) {
     assert_eq!(site.full_synchronisations().await, copies);
 
     // The files still name the first site, which must not matter after a restart of all.
-    site.ctl(&["switch-site", "--yes", "south"]).await.ends(0, &[]);
+    let switch = site.ctl(&["switch-site", "--yes", "south"]).await;
+    site.shows("switch", switch.ends(0, &[]));
     let all = [NORTH, SOUTH].concat();
     site.rig.end(&all, End::Kill, &mut rand::rng()).await.unwrap();
     site.rig.boot(&all).await.unwrap();
@@ -125,17 +149,13 @@ async fn switches(site: &mut Site) {
     site.ctl(&["switch-site", "--dry-run", "north"]).await.ends(0, &["would change `maxmemory-policy`"]);
 }
 
-async fn takes_over(site: &mut Site) {
+async fn takes_over(mut site: Site) {
     let shared = site.written;
     site.rig.cut_line(&SOUTH, true).unwrap();
     site.write().await.unwrap();
     site.rig.end(&NORTH, End::Kill, &mut rand::rng()).await.unwrap();
     site.written = shared;
-    let advises = async || {
-        let status = site.ctl(&["status"]).await;
-        if status.out.contains("redoubtctl recover") { Ok(()) } else { Err(status.out) }
-    };
-    wait::calmly_until("status advises a takeover", LIMIT, advises).await.unwrap();
+    site.await_advice_to_recover().await;
     for tag in TAGS {
         let mut is_served = false;
         for node in site.nodes_on(&SOUTH) {
@@ -144,9 +164,9 @@ async fn takes_over(site: &mut Site) {
         assert!(is_served, "no replica answers for {tag}");
     }
     site.ctl(&["switch-site", "--yes", "south"]).await.ends(3, &["redoubtctl recover"]);
-    site.ctl(&["recover", "--yes"])
-        .await
-        .ends(0, &["Site south has all writes up to", "Site south serves in the place of north"]);
+    let takeover = site.ctl(&["recover", "--yes"]).await;
+    takeover.ends(0, &["Site south has all writes up to", "Site south serves in the place of north"]);
+    site.shows("takeover", &takeover);
     site.check_reads().await.unwrap();
 
     site.rig.boot(&NORTH).await.unwrap();
@@ -163,7 +183,7 @@ async fn takes_over(site: &mut Site) {
     site.is_served_by("north", &["data-set-aside"]).await;
 }
 
-async fn loses_site_in_switch(site: &mut Site) {
+async fn loses_site_in_switch(mut site: Site) {
     // This is the first step of a switch. The voters stay where they are until a master hands over.
     for node in site.rig.nodes() {
         if node.info("replication").await.unwrap()["role"] == "master" {
@@ -180,10 +200,7 @@ async fn loses_site_in_switch(site: &mut Site) {
         wait::calmly_until("the record names the new site", LIMIT, knows).await.unwrap();
     }
     site.rig.end(&NORTH, End::Kill, &mut rand::rng()).await.unwrap();
-    let advises = async || {
-        site.ctl(&["status"]).await.out.contains("redoubtctl recover").then_some(()).ok_or("not yet")
-    };
-    wait::calmly_until("status advises a takeover", LIMIT, advises).await.unwrap();
+    site.await_advice_to_recover().await;
     let recovery = site.ctl(&["recover", "--yes"]).await;
     recovery.ends(0, &["This cannot stop the other site"]);
     let mut plan = recovery
@@ -199,12 +216,66 @@ async fn loses_site_in_switch(site: &mut Site) {
 
 #[test]
 fn with_netns_a_shard_without_slots_switches_too() {
-    tell("with_netns_a_shard_without_slots_switches_too", Mode::Cluster, async |site| {
+    tell("with_netns_a_shard_without_slots_switches_too", Mode::Cluster, async |mut site| {
         let (node, entry) = (&site.rig.nodes()[0], site.rig.nodes()[0].addr().to_string());
         let weight = format!("{}=0", node.ask::<String>(&["CLUSTER", "MYID"]).await.unwrap());
         site.ctl(&["cluster", "rebalance", &entry, "--cluster-weight", &weight, "--yes"]).await.ends(0, &[]);
         site.ctl(&["switch-site", "--yes", "south"]).await.ends(0, &["[OK] Site south serves."]);
         assert_eq!(node.info("replication").await.unwrap()["role"], "slave");
         site.check_reads().await.unwrap();
+    });
+}
+
+#[test]
+fn with_netns_slots_move_only_when_the_standby_has_their_keys() {
+    tell("with_netns_slots_move_only_when_the_standby_has_their_keys", Mode::Cluster, async |mut site| {
+        let (node, entry) = (&site.rig.nodes()[0], site.rig.nodes()[0].addr().to_string());
+        let id = node.ask::<String>(&["CLUSTER", "MYID"]).await.unwrap();
+        let shards = node.ask::<String>(&["CLUSTER", "NODES"]).await.unwrap();
+        let is_master = |line: &&str| line.contains("master");
+        let own = shards.lines().find(|line| line.contains("myself")).unwrap();
+        let (first, last) = own.rsplit(' ').next().unwrap().split_once('-').unwrap();
+        let target = &shards.lines().filter(is_master).find(|line| *line != own).unwrap()[..40];
+
+        site.rig.cut_line(&SOUTH, true).unwrap();
+        node.ask::<()>(&["CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", first, last, "NODE", target])
+            .await
+            .unwrap();
+        let has_failed = async || {
+            let jobs = format!("{:?}", node.ask::<redis::Value>(&["CLUSTER", "GETSLOTMIGRATIONS"]).await);
+            if jobs.contains("works at the standby site") { Ok(()) } else { Err(jobs) }
+        };
+        wait::calmly_until("the migration fails", LIMIT, has_failed).await.unwrap();
+        site.rig.cut_line(&SOUTH, false).unwrap();
+        site.is_served_by("north", &[]).await;
+
+        let weight = format!("{id}=0");
+        site.ctl(&["cluster", "rebalance", &entry, "--cluster-weight", &weight, "--yes"]).await.ends(0, &[]);
+        site.rig.end(&NORTH, End::Kill, &mut rand::rng()).await.unwrap();
+        site.await_advice_to_recover().await;
+        site.ctl(&["recover", "--yes"]).await.ends(0, &["Site south serves in the place of north"]);
+        site.check_reads().await.unwrap();
+    });
+}
+
+#[test]
+fn with_netns_only_a_replica_that_may_join_the_set_gives_a_stalled_connection_up() {
+    let name = "with_netns_only_a_replica_that_may_join_the_set_gives_a_stalled_connection_up";
+    tell(name, Mode::Sentinel, async |site| {
+        let (near, far) = (&site.rig.nodes()[1], &site.rig.nodes()[3]);
+        let status =
+            async |node: &Server| node.info("replication").await.unwrap()["master_link_status"].clone();
+        for node in [near, far] {
+            node.ask::<()>(&["CONFIG", "SET", "repl-timeout", "3600"]).await.unwrap();
+        }
+        site.rig.cut_line(&[1, 3, 4, 5], true).unwrap();
+        let is_down = async || (status(near).await == "down").then_some(()).ok_or("it is up");
+        wait::calmly_until("the link is down", LIMIT, is_down).await.unwrap();
+        assert_eq!(status(far).await, "up");
+
+        // A master learns a replica's site when that connects, so another site takes a new connection.
+        far.ask::<()>(&["CONFIG", "SET", "availability-zone", "west"]).await.unwrap();
+        let is_down = async || (status(far).await == "down").then_some(()).ok_or("it is up");
+        wait::calmly_until("the standby connects anew", LIMIT, is_down).await.unwrap();
     });
 }

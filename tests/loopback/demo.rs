@@ -5,7 +5,8 @@ use std::process::Command;
 use redoubt_lab::binaries::built;
 use redoubt_lab::scratch::Scratch;
 
-fn the_demo_kills_a_master_and_loses_nothing(mode: &str) {
+/// Returns what the demo has printed.
+fn the_demo_kills_a_master_and_loses_nothing(mode: &str) -> String {
     let scratch = Scratch::for_test(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let mut lab = Command::new(built("redoubt-lab").unwrap());
     lab.args(["demo", "--init", "--mode", mode, "--writers", "1", "--pace-ms", "10", "--keep"]);
@@ -18,11 +19,12 @@ fn the_demo_kills_a_master_and_loses_nothing(mode: &str) {
     {
         assert!(said.contains(step), "{said}");
     }
+    said
 }
 
 #[test]
 fn a_failover_under_sentinels_loses_nothing() {
-    the_demo_kills_a_master_and_loses_nothing("sentinel");
+    redoubt_manual::check_output("README.md", "demo", &the_demo_kills_a_master_and_loses_nothing("sentinel"));
 }
 
 #[test]

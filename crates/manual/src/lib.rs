@@ -1,4 +1,4 @@
-//! The manual's generated tables. Only tests use this crate.
+//! The manual's generated tables, and the output that it shows. Only tests use this crate.
 //!
 //! A test makes a table's rows from the code, and [`check_table`] fails if the page has other rows. Directives and findings
 //! have such tests in their own crates. Limits and files are spread over all crates, so their tables are made here.
@@ -6,9 +6,12 @@
 pub mod files;
 #[cfg(test)]
 mod limits;
+mod output;
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
+
+pub use output::check_output;
 
 /// Compares the rows of the table under `head` with `rows`, or writes them if `REDOUBT_WRITE_DOCS` is set.
 ///

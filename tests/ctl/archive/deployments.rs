@@ -111,14 +111,17 @@ impl Ledger {
 
 impl Archived {
     pub async fn start(mode: Mode, lines: &str) -> Archived {
-        let mut it =
-            Archived { archivers: Vec::new(), site: Site::start(mode).await, vault: Vault::new(lines).await };
+        Archived::on(Site::start(mode).await, &Rig::HOSTS, lines).await
+    }
+
+    async fn on(site: Site, hosts: &[usize], lines: &str) -> Archived {
+        let mut it = Archived { archivers: Vec::new(), site, vault: Vault::new(lines).await };
         it.until("status", "No archive or backup").await;
         for node in it.site.rig.nodes() {
             node.ask::<()>(&["CONFIG", "SET", "repl-stamps", "yes"]).await.unwrap();
             node.ask::<()>(&["CONFIG", "REWRITE"]).await.unwrap();
         }
-        it.archivers = Rig::HOSTS.map(|host| it.archiver(host)).into();
+        it.archivers = hosts.iter().map(|host| it.archiver(*host)).collect();
         it.until("status", "The archive reaches to").await;
         it
     }
@@ -210,7 +213,7 @@ impl Archived {
             time_ms = chrono::DateTime::parse_from_rfc3339(offer).unwrap().timestamp_millis() as u64;
             run = restore(time_ms).await;
         }
-        run.ends(0, &["Restored 6 keys"]);
+        run.ends(0, &[&format!("Restored {} keys", TAGS.len() * (2 + self.site.written))]);
         ledger.check(&[self.vault.node.addr()], time_ms).await;
         offer.is_none()
     }
@@ -281,6 +284,45 @@ async fn under_sentinels_a_folder_undoes_a_flush_and_the_loss_of_all_hosts() {
 #[ignore = "each mode and each store has a test that always runs"]
 async fn in_a_cluster_a_folder_undoes_a_flush_and_the_loss_of_all_hosts() {
     story(Mode::Cluster, "").await;
+}
+
+/// A switch of sites leaves no gap, and the archive goes on after a takeover.
+pub async fn follows_the_serving_site(site: Site) {
+    let (mut it, ledger) = (Archived::on(site, &[0, 1, 2, 3, 4, 5], "").await, Ledger::default());
+    let nodes = it.site.running();
+    let moment_amid_writes = async || {
+        ledger.advances().await;
+        let time_ms = moment().await;
+        ledger.advances().await;
+        time_ms
+    };
+    let switch = async {
+        let before_ms = moment_amid_writes().await;
+        it.site.ctl(&["switch-site", "--yes", "south"]).await.ends(0, &[]);
+        [before_ms, moment_amid_writes().await]
+    };
+    let moments = ledger.write_during(nodes.clone(), switch).await;
+    let list = it.vault.reaches(moments[1]).await;
+    assert_eq!(list["gaps"], json!([]), "{list}");
+
+    it.archivers.truncate(3);
+    it.site.rig.end(&[3, 4, 5], End::Kill, &mut rand::rng()).await.unwrap();
+    it.site.await_advice_to_recover().await;
+    it.site.ctl(&["recover", "--yes"]).await.ends(0, &["Site north serves in the place of south"]);
+    let later = Ledger::default();
+    let last_ms = later.write_during(nodes, async {
+        later.advances().await;
+        let time_ms = moment().await;
+        later.advances().await;
+        it.vault.reaches(time_ms).await;
+        time_ms
+    });
+    let last_ms = last_ms.await;
+    assert!(it.check_moment(&later, last_ms).await);
+    for time_ms in moments {
+        assert!(it.check_moment(&ledger, time_ms).await);
+    }
+    it.vault.ctl("archive verify").await.ends(0, &[]);
 }
 
 #[tokio::test]

@@ -17,6 +17,7 @@ use redoubt_lab::wait;
 use serde_json::Value;
 use tokio::process::{Child, Command};
 
+pub use self::deployments::follows_the_serving_site;
 use crate::site::LIMIT;
 use crate::{Run, node, program, run, scratch};
 
