@@ -14,7 +14,7 @@ const TUTORIAL: &str = "docs/getting-started.md";
 
 /// A second terminal beside `make up`.
 struct Desk {
-    /// What `make up` has printed.
+    /// The output of `make up`, which names the commands for the next steps.
     notes: String,
     folder: std::path::PathBuf,
 }

@@ -86,7 +86,7 @@ pub enum Outcome {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Saving {
     NotAsked,
-    /// The standby has to acknowledge the stream up to a mark, which is written first, before a deadline.
+    /// The target waits for its standby. Holds the offset to be acknowledged once that is written, and the deadline.
     AwaitsStandby(Option<Mark>, Ms),
     Asked,
     Done,

@@ -27,9 +27,10 @@
 //! 5. **The keys are on the target's disk before the source offers them.** A target that restarts from that state finds
 //!    the record "receiving". It keeps the keys if its `nodes.conf` claims the slots; otherwise no node has received a
 //!    claim, and the source has them.
-//! 6. **The keys are also at the target's standby by then**, if the source has a standby. A new owner is known there at once, while the stream may lag. The shards
-//!    of a standby that takes over stand at different moments, so their records cannot tell how a migration ended. They drop the
-//!    records and delete nothing. Each serves the keys if the bus names its shard, and sets them aside if the bus names another.
+//! 6. **The keys are also at the target's standby by then**, if the source has a standby. A new owner is known
+//!    there at once, while the stream may lag. The shards of a standby that takes over stand at different moments, so
+//!    their records cannot tell how a migration ended. They drop the records and delete nothing. Each serves the keys if
+//!    the bus names its shard, and sets them aside if the bus names another.
 //!
 //! Between shards with in-sync sets (`insync`) no rule rests on the bus. "Its replicas" are then the set, and "know the new
 //! owner" means that the shard's in-sync record lists the slots accordingly. The source gives the slots up on the target's
@@ -231,7 +232,7 @@ impl Migrations {
     /// Starts all jobs again from their records, when an in-sync record makes this node the master. Another master may
     /// have acted since the jobs' last steps, and the shard's slots are now those of that record.
     ///
-    /// Data from outside the set may be old, so the node drops its records "taken": the slots may have moved on. A standby
+    /// Data from outside the set may be old, so an outsider drops its records "taken": the slots may have moved on. A standby
     /// drops all records (rule 6). Returns whether it has dropped any. The caller then writes the remaining
     /// records into the stream.
     pub fn begin_term(&mut self, now: Now, successor: Successor) -> bool {

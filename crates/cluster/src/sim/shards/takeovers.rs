@@ -10,7 +10,7 @@ use crate::Command;
 use crate::mistakes::Mistake;
 use crate::sim::world::World;
 
-/// What a takeover has made of a key that the standby had before the migration. The worst comes last.
+/// The state, after a takeover, of a key that the standby had before the migration. The variants go from best to worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Fate {
     Served,
