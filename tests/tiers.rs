@@ -152,3 +152,12 @@ async fn the_ci_script_fails_for_each_step_that_runs_beside_another() {
             .ends(1, " failed: see ");
     }
 }
+
+#[tokio::test]
+async fn the_ci_script_names_the_failed_tests_of_the_upper_tiers_at_its_end() {
+    let stub = format!(
+        "[[ $call != 'cargo test --workspace --profile full'* ]] || {{ echo 'test a::b ... FAILED'; exit 101; }}; {PASSES}"
+    );
+    let line = format!(".ci/run {TWO_NEEDS} --without peers --without python 2>&1 | tail -n 3");
+    run(&line, &stub).await.ends(0, "test a::b ... FAILED");
+}
