@@ -166,7 +166,10 @@ fn step_before_handover(job: &mut Job, records: &[Record], host: &Host<'_>) -> O
         _ if host.node(job.peer).is_none_or(|node| node.is_replica() || node.has_failed()) => {
             "The target has failed, or is no longer a master of the cluster"
         }
-        Phase::Waiting if !unsettled() => return Some(job.ask(host, Verb::Begin)),
+        Phase::Waiting if !unsettled() => {
+            job.source_has_standby = host.needs_standby(host.bus.id());
+            return Some(job.ask(host, Verb::Begin));
+        }
         Phase::Waiting if !is_late => return Some(Next::Wait),
         Phase::Waiting => "An earlier migration of these slots is not settled",
         Phase::Offering(_) if is_late => "A replica of the source does not acknowledge its writes",

@@ -79,7 +79,7 @@ impl Migrations {
             Some(slot) => Some(format!(
                 "slot {slot} is open on the target, or has keys there: run `redoubtctl cluster fix`"
             )),
-            None => (host.needs_standby(from) && !host.has_standby()).then(|| NO_STANDBY.into()),
+            None => (request.has_standby && !host.has_standby()).then(|| NO_STANDBY.into()),
         };
         if let Some(why) = obstacle {
             self.job(name).into_iter().for_each(|job| job.fail(host.now, &why));
@@ -97,6 +97,7 @@ impl Migrations {
                 host.now,
             )),
         }
+        self.job(name).into_iter().for_each(|job| job.source_has_standby = request.has_standby);
         Ok(Answer::Ok)
     }
 
@@ -106,7 +107,8 @@ impl Migrations {
             Ok(job) if job.is_saved() => Answer::Ok,
             Ok(job) => {
                 if job.saving == Saving::NotAsked {
-                    job.saving = match host.needs_standby(job.peer) {
+                    // A standby may have been added during the copying.
+                    job.saving = match job.source_has_standby || host.needs_standby(job.peer) {
                         true => Saving::AwaitsStandby(None, host.now.ms + STANDBY_TIMEOUT_MS),
                         false => Saving::Asked,
                     };

@@ -147,6 +147,8 @@ pub struct Job {
     /// The source has said that it will send no more requests.
     pub(super) released: bool,
     pub(super) saving: Saving,
+    /// The source's shard had a standby when the copying began.
+    pub(super) source_has_standby: bool,
     /// The outcome is open, and no node of the other shard is left to tell it.
     pub(super) is_orphan: bool,
     ask_at: Ms,
@@ -180,6 +182,7 @@ impl Job {
             since: now.ms,
             released: false,
             saving: Saving::NotAsked,
+            source_has_standby: false,
             is_orphan: false,
             ask_at: now.ms,
         }
@@ -235,6 +238,7 @@ impl Job {
             slots: self.slots.clone(),
             bytes_sent: self.progress.bytes_done,
             shards: self.shards,
+            has_standby: verb == Verb::Begin && self.source_has_standby,
         }
     }
 

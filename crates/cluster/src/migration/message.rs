@@ -1,7 +1,8 @@
 //! The messages between the two nodes of a migration, sent on the client port.
 //!
 //! A request is `CLUSTER HANDOVER <verb> <name> <id of the sender> <slots> <bytes sent>`. A sender with an
-//! in-sync set adds `<its shard>/<the receiver's shard>`. An answer is a status of one word, or an error.
+//! in-sync set adds `<its shard>/<the receiver's shard>`, and to BEGIN the word `STANDBY` if its shard has one. An answer is a
+//! status of one word, or an error.
 
 use std::sync::Arc;
 
@@ -14,6 +15,8 @@ use crate::id::NodeId;
 
 /// The error with which every version replies to a HANDOVER verb that it does not know.
 const SYNTAX_ERROR: &str = "ERR syntax error";
+
+const STANDBY: &str = "STANDBY";
 
 /// The kind of a request between the two nodes of a migration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -72,6 +75,8 @@ pub struct Request {
     pub bytes_sent: u64,
     /// The two shards as the sender sees them, if they have in-sync sets.
     pub shards: Option<Shards>,
+    /// With [`Verb::Begin`]: the source's shard has a standby. A target that has just joined may not know its nodes yet.
+    pub has_standby: bool,
 }
 
 impl Request {
@@ -85,12 +90,17 @@ impl Request {
             ranges_text(&self.slots),
             self.bytes_sent.to_string(),
         ];
-        words.into_iter().chain(self.shards.map(|shards| shards.to_string())).collect()
+        let optional =
+            [self.shards.map(|shards| shards.to_string()), self.has_standby.then(|| STANDBY.into())];
+        words.into_iter().chain(optional.into_iter().flatten()).collect()
     }
 
     /// Parses the arguments after `CLUSTER HANDOVER`.
     pub fn parse(words: &[&[u8]]) -> Option<Request> {
-        let [verb, name, from, slots, bytes_sent, shards @ ..] = words else { return None };
+        let before_standby = words.strip_suffix(&[STANDBY.as_bytes()]);
+        let [verb, name, from, slots, bytes_sent, shards @ ..] = before_standby.unwrap_or(words) else {
+            return None;
+        };
         let shards = match shards {
             [] => None,
             [word] => Some(Shards::parse(std::str::from_utf8(word).ok()?)?),
@@ -98,6 +108,7 @@ impl Request {
         };
         Some(Request {
             shards,
+            has_standby: before_standby.is_some(),
             verb: VERBS.iter().find(|(_, word)| word.as_bytes() == *verb)?.0,
             name: Name::parse(name)?,
             from: NodeId::parse(from)?,

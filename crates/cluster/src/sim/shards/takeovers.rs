@@ -140,6 +140,24 @@ fn a_new_master_that_its_standby_has_not_heard_of_takes_no_slots() {
 }
 
 #[test]
+fn a_target_that_knows_of_no_standby_takes_the_word_of_the_source() {
+    let mut world = World::in_service(1, with_files(2, 3, true).on_two_sites());
+    world.net.routes.partition(world.hosts_at(0));
+    let far = Vec::from_iter(world.hosts_at(1).into_iter().map(|host| world.id(host)));
+    // A node that has just joined knows the zones of only those nodes that it has heard itself.
+    world.ask(1, |bus, _| {
+        for id in &far {
+            let key = bus.members.find(id).unwrap();
+            bus.members[key].zone = "".into();
+        }
+    });
+    world.migrate(0);
+    world.wait(100);
+    let source = &world.shards.stores[0].jobs.migrations;
+    assert!(source.history().any(|job| job.message.contains("works at the standby site")));
+}
+
+#[test]
 fn the_voters_of_a_site_that_was_given_up_let_each_other_go() {
     let mut world = World::in_service(1, with_files(3, 3, true).on_two_sites());
     let records_of = |host| world.bus(host).map(|bus| bus.insync.kept.clone()).unwrap_or_default();
