@@ -58,7 +58,10 @@
 //! An heir did not count at M. But M acknowledges nothing more, since it has restarted after it was told its appointment
 //! (5, 10). The heir's data are of M's term and end behind M's, so they contain all of M's, and with them the write.
 //!
-//! So a write that N lacks was never acknowledged, if each master since its epoch came from the set before. That is rule 11.
+//! So no master up to N has told a client of a write that N lacks, if each master since its epoch came from the set before. That is
+//! rule 11. N may have been replaced without knowing it, by a master that has the write and tells of it. The members whose
+//! acknowledgements that master needs know the later epoch, and refuse N (10). So they keep the write like any other. A node outside
+//! of their set may drop it for N, and is then no reserve if they all lose their memory.
 //!
 //! A write that a master vouches for is as safe as one that this master has acknowledged itself. It ran before that master
 //! served anything later, so its reply fits the one history however late it is sent. That is rule 12.

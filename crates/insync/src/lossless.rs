@@ -20,7 +20,7 @@ impl Lossless {
         Some(Lossless { since: since.parse().ok()?, until: until.parse().ok()? })
     }
 
-    /// Whether the master of the last record has every write that was acknowledged in `epoch` or later.
+    /// Whether the master of the last record has every write that was acknowledged from `epoch` up to that record.
     pub fn covers(self, epoch: u64) -> bool {
         (self.since..=self.until).contains(&epoch)
     }

@@ -11,7 +11,7 @@ const FILES: &[(&[&str], &str)] = &[
     (&["dump.rdb.state", "sentinel.state"], "The role, the votes and the changed settings of a member with [`config-read-only yes`](#files-that-are-only-read). These files may hold passwords."),
     (&["*.restore"], "[Marks the data as restored from a backup](backups.md#what-declares-a-restore)."),
     (&["dump.rdb.aside*", "*.unloaded-*"], "Data that were [set aside](last-copy.md#what-is-replaced-is-set-aside). Delete these files when you no longer need the data."),
-    (&["appendonly.aof.cut-*"], "The ends that the node has cut off its append-only file: the last ten of its starts, and as `*.spare` the last ten of failovers. Unless a power cut or a bad disk has lost data, no client was told of their writes, so you can delete them. If the free space is less than twice its data files, the node deletes the spare ones."),
+    (&["appendonly.aof.cut-*"], "The ends that the node has cut off its append-only file: the last ten of its starts, and as `*.spare` the last ten of failovers. Keep them if a power cut, a bad disk or `redoubtctl recover` has lost data. Otherwise you can delete them, since the master has every write that a client was told of. If the free space is less than twice its data files, the node deletes the spare ones."),
     (&["*.damaged-*"], "Files that the member found [damaged](troubleshooting.md#a-data-file-is-damaged). Delete them when you have checked the disk."),
     (&["mark-*"], "Kept in `runtime-dir`. Holds a replication offset that [a killed node](in-sync.md#a-restart-with-all-data) uses at restart to check that its append-only file has every acknowledged write."),
     (&["nodes.conf"], "A cluster node's id, votes and slots, in Redis's format."),

@@ -354,3 +354,29 @@ fn a_master_that_returns_after_an_accepted_loss_does_not_take_its_writes_for_una
         takes_over(w, B);
     });
 }
+
+#[test]
+fn a_write_stays_with_the_newest_set_when_an_outsider_drops_it_for_a_master_that_was_told_late() {
+    const D: usize = 3;
+    tell(plan(4, 3), &[], |w| {
+        says(w, 0, "FAILOVER m0 COORDINATED TO 10.0.0.1 6379", "OK");
+        until_asked(w);
+        until(w, |w| {
+            w.promise.order.as_ref().is_some_and(|(.., order)| matches!(order.step, Step::Tell { .. }))
+        });
+        w.stop_node(B);
+        until(w, |w| w.stores[C].offset().min(w.stores[D].offset()) > w.stores[B].offset() + 10);
+
+        // The majority makes C the master, which tells its clients of the writes that B lacks.
+        w.kill_node(A);
+        w.partition(&[2, w.host_of_node(B), w.host_of_node(D)]);
+        takes_over(w, C);
+        let (known, copy) = (w.known_part(D), w.stores[D].member.copy());
+        expect(w, known > w.known_part(B));
+
+        // B reads its order at last, and the Sentinel beside it sends D there.
+        w.continue_node(B);
+        until(w, |w| w.stores[D].member.copy() != copy);
+        expect(w, w.known_part(D) < known && w.known_part(C) >= known && w.members() == [C]);
+    });
+}

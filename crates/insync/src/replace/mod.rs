@@ -12,6 +12,8 @@
 //! | any other | nothing of which a client was told | `Copy` |
 //! | any other | anything else, or other numbers of keys | `Copy`, and `keep` the data aside |
 //!
+//! "No client was told" holds up to the master's epoch. The proof in `lib.rs` says who keeps a write that a later master has told of.
+//!
 //! Before this the replica has checked the master's terms ([`Member::greeted`](crate::Member::greeted)), which is how an
 //! in-sync set refuses a master that may lack acknowledged writes.
 

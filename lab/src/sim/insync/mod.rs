@@ -77,7 +77,7 @@ pub struct Store {
 }
 
 impl Store {
-    pub(super) fn offset(&self) -> u64 {
+    pub fn offset(&self) -> u64 {
         self.log.len() as u64
     }
 

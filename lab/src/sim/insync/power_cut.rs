@@ -29,7 +29,7 @@ impl World {
     }
 
     /// How much node `n` has of the history that clients know.
-    fn known_part(&self, n: usize) -> usize {
+    pub fn known_part(&self, n: usize) -> usize {
         self.stores[n].log.iter().zip(&self.promise.history).take_while(|(ours, known)| ours == known).count()
     }
 

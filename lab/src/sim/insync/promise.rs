@@ -49,8 +49,9 @@ pub struct Promise {
     /// The last in-sync order that was sent: by which Sentinel, and to which node.
     pub order: Option<(usize, usize, Order)>,
     pub(super) history: Vec<Entry>,
-    /// The ids of the last writes that replies have told of, also after the guarantee was waived.
-    told_of: BTreeSet<u64>,
+    /// The ids of the last writes that replies have told of, also after the guarantee was waived. Each has the earliest epoch
+    /// of a node that told of it.
+    told_of: BTreeMap<u64, u64>,
     /// The epoch of the last record that a master was told.
     pub(super) told_epoch: u64,
     pub(super) records: BTreeMap<u64, Record>,
@@ -157,7 +158,11 @@ impl World {
     /// Checks that a reply of node `n` fits the one history. It was made from the node's log, or from its `former` one.
     pub(super) fn check_history(&mut self, n: usize, former: Option<&[Entry]>, reply: &Reply) {
         let (promise, saw) = (&mut self.promise, &former.unwrap_or(&self.stores[n].log)[..reply.saw]);
-        promise.told_of.extend(saw.last().map(|entry| entry.id));
+        if let Some(entry) = saw.last() {
+            let epoch = self.stores[n].member.terms().epoch;
+            let earliest = promise.told_of.entry(entry.id).or_insert(epoch);
+            *earliest = epoch.min(*earliest);
+        }
         if promise.is_waived {
             return promise.history.clear();
         }
@@ -191,11 +196,20 @@ impl World {
         }
     }
 
-    /// Checks that no client knows of the writes that node `n` drops without setting them aside (rule 11).
+    /// Checks that no client knows of the writes that node `n` drops without setting them aside (rule 11). The node cannot
+    /// know that a later master than its own has told of one. It may drop that write if it is outside of the newest set, and a
+    /// member has the write.
     pub(super) fn check_tail(&mut self, n: usize, of_master: &[Entry]) {
-        let log = &self.stores[n].log;
+        let (log, epoch) = (&self.stores[n].log, self.stores[n].member.terms().epoch);
         let shared = log.iter().zip(of_master).take_while(|(own, other)| own == other).count();
-        if shared > 0 && log[shared..].iter().any(|entry| self.promise.told_of.contains(&entry.id)) {
+        let members = self.members();
+        let is_left_to_set = |entry: &Entry| {
+            !members.contains(&n) && members.iter().any(|member| self.stores[*member].log.contains(entry))
+        };
+        let is_needed = |entry: &Entry| {
+            self.promise.told_of.get(&entry.id).is_some_and(|told| *told <= epoch || !is_left_to_set(entry))
+        };
+        if shared > 0 && log[shared..].iter().any(is_needed) {
             self.violated(Rule::Kept, format!("{} drops a write that a client knows of", self.node_name(n)));
         }
     }
