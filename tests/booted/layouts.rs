@@ -238,6 +238,10 @@ async fn standby_from_the_start() {
                    10.0.0.{1,2,3}=north 10.0.0.{4,5,6}=south";
     let mut layout = Layout::init(6, options, &["10.0.1.100:6379", "10.0.1.101:6379"]).await;
     layout.site.desk(DEPLOY).await;
+    for host in [0, 3] {
+        let check = "redoubt-vip-hook check >found; ! grep -E 'WARNING|ERROR|run the check again' found";
+        layout.site.terminals[host].repeat(check).await;
+    }
     layout.switches_and_takes_over().await;
 }
 

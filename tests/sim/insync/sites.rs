@@ -41,3 +41,12 @@ fn a_takeover_leaps_ahead_although_the_other_site_still_seems_to_be_in_reach() {
         expect(w, serves && epoch > redoubt_insync::record::EPOCHS_OF_TAKEOVER);
     });
 }
+
+#[test]
+fn a_sentinel_at_either_site_says_how_many_sentinels_the_other_has() {
+    tell(on_two_sites(0), &[], |w| {
+        for s in [0, w.sentinels.len() - 1] {
+            says(w, s, "MASTER m0", &format!("other-site-sentinels {}", w.sentinels.len() / 2));
+        }
+    });
+}

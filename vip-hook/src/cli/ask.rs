@@ -84,9 +84,9 @@ pub(super) fn role(node: &Endpoint, login: &Login) -> NodeRole {
     }
 }
 
-/// The INFO of a node or a Sentinel about its process; `None` if this user may not ask.
-pub(super) fn info(peer: &mut Peer) -> Option<String> {
-    let info = peer.ask(&["INFO", "server"]).ok()?;
+/// A section of the INFO of a node or a Sentinel; `None` if this user may not ask.
+pub(super) fn info(peer: &mut Peer, section: &str) -> Option<String> {
+    let info = peer.ask(&["INFO", section]).ok()?;
     Some(String::from_utf8_lossy(info.as_bytes()?).into_owned())
 }
 

@@ -446,7 +446,7 @@ fn what_the_sentinels_say_is_held_against_the_configuration() {
         "SENTINEL GET-MASTER-ADDR-BY-NAME mymaster" => words("127.0.0.1 1234"),
         "SENTINEL MASTER mymaster" => words(&format!(
             "name mymaster ip 127.0.0.1 port 1234 config-epoch 3 down-after-milliseconds 400 quorum 2 \
-             num-other-sentinels 2 client-reconfig-script {script}"
+             num-other-sentinels 5 other-site-sentinels 3 client-reconfig-script {script}"
         )),
         "SENTINEL MASTERS" => words("* name other ip 10.0.0.100 port 6380"),
         "SENTINEL REPLICAS mymaster" => words("* name r ip 10.0.0.100 port 6379"),

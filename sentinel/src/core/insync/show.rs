@@ -160,7 +160,11 @@ impl Core {
         let record = self.masters[m].insync.in_force();
         let warning = self.check_unblocked(m, now).err().or_else(|| Some(warning(record?)?.to_owned()));
         let replicas = record.map(|record| ("insync-replicas", record.replicas.len().to_string()));
-        replicas.into_iter().chain(warning.map(|text| ("insync-warning", text)))
+        let elsewhere = record.filter(|record| record.settings.serving.is_named()).map(|record| {
+            let is_elsewhere = |id: &&String| record.leaves_out(id) != record.leaves_out(&self.id);
+            ("other-site-sentinels", self.masters[m].peers.keys().filter(is_elsewhere).count().to_string())
+        });
+        replicas.into_iter().chain(elsewhere).chain(warning.map(|text| ("insync-warning", text)))
     }
 
     /// The warnings about the in-sync set for SENTINEL CKQUORUM.

@@ -17,7 +17,9 @@ use crate::core::types::NodeRole;
 /// uptime, if it reports that.
 pub(super) fn check(master: &Master, own: &[IpAddr], findings: &mut Findings) -> Option<Duration> {
     check_node(master, own, findings);
-    let info = Peer::connect(&master.node, &master.node_login).ok().and_then(|mut peer| ask::info(&mut peer));
+    let info = Peer::connect(&master.node, &master.node_login)
+        .ok()
+        .and_then(|mut peer| ask::info(&mut peer, "server"));
     ask::info_number(&info?, "uptime_in_seconds").map(Duration::from_secs)
 }
 
@@ -79,9 +81,11 @@ fn check_node(master: &Master, own: &[IpAddr], findings: &mut Findings) {
         );
     }
     // Test the addresses that another host holds by connecting to them: for those, this host is a client like any
-    // other.
-    for ip in served.iter().filter(|ip| !own.contains(ip)) {
-        check_from_here(about, SocketAddr::new(*ip, master.node.port), findings);
+    // other. At a site that stands by, nobody holds them.
+    if !stands_by(master) {
+        for ip in served.iter().filter(|ip| !own.contains(ip)) {
+            check_from_here(about, SocketAddr::new(*ip, master.node.port), findings);
+        }
     }
     if let Some(ip) = served.iter().find_map(|served| reachable(&listening, own, *served))
         && let Some(text) = turned_away(ip, master.node.port, &master.node_login)
@@ -95,6 +99,13 @@ fn check_node(master: &Master, own: &[IpAddr], findings: &mut Findings) {
             ),
         );
     }
+}
+
+/// Whether the node says that it is at a site that does not serve.
+fn stands_by(master: &Master) -> bool {
+    let peer = Peer::connect(&master.node, &master.node_login).ok();
+    let info = peer.and_then(|mut peer| ask::info(&mut peer, "replication"));
+    info.is_some_and(|info| info.lines().any(|line| line.starts_with("standby_lag_seconds:")))
 }
 
 /// Checks whether clients are served at an address that is on another host, or on none.

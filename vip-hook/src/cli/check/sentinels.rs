@@ -158,7 +158,7 @@ fn check_virtual(
     told: &Told,
     findings: &mut Findings,
 ) {
-    if ask::info(peer).is_none_or(|info| !info.contains("redoubt_version:")) {
+    if ask::info(peer, "server").is_none_or(|info| !info.contains("redoubt_version:")) {
         return;
     }
     let known = told.master.get("vip").map_or("", String::as_str);
@@ -237,7 +237,9 @@ fn check_settings(master: &Master, sentinel: &Endpoint, told: &Told, findings: &
             ),
         );
     }
-    if let Some(others) = told.number("num-other-sentinels")
+    // Each site has its own address, and its agents list only its own Sentinels.
+    let elsewhere = told.number("other-site-sentinels").unwrap_or(0);
+    if let Some(others) = told.number("num-other-sentinels").map(|others| others.saturating_sub(elsewhere))
         && others + 1 != master.sentinels.len() as u64
     {
         // A Sentinel that is missing from the others' count may just not have been discovered yet, so do not report it
@@ -394,5 +396,5 @@ fn check_script(
 }
 
 fn process_of(peer: &mut Peer) -> Option<u32> {
-    ask::info_number(&ask::info(peer)?, "process_id")?.try_into().ok()
+    ask::info_number(&ask::info(peer, "server")?, "process_id")?.try_into().ok()
 }
