@@ -3,6 +3,10 @@ The settings of nodes and Sentinels: those of `redoubtctl init`, as tests/kubern
 They are part of the pod's template, so a mistake in new settings reaches only the first pod of a rollout.
 */}}
 
+{{- define "redoubt.silentHostMs" -}}
+{{ div .Values.downAfterMs 10 | max (empty .Values.zoneLabel | ternary 300 800) }}
+{{- end }}
+
 {{- define "redoubt.server" -}}
 config-read-only yes
 dir /data
@@ -62,7 +66,7 @@ cluster-require-full-coverage no
 cluster-replica-validity-factor 0
 {{- else }}
 recover-after-power-cut yes
-cluster-down-on-silent-host {{ div .Values.downAfterMs 10 | max (empty .Values.zoneLabel | ternary 300 800) }}
+cluster-down-on-silent-host {{ include "redoubt.silentHostMs" . }}
 {{- end }}
 cluster-enabled yes
 cluster-node-timeout {{ int .Values.downAfterMs }}
@@ -90,7 +94,7 @@ sentinel down-on-refused {{ $master }} 50
 sentinel promote-any-replica {{ $master }} yes
 {{- else }}
 sentinel recover-after-power-cut {{ $master }} yes
-sentinel down-on-silent-host {{ $master }} {{ div .Values.downAfterMs 10 | max (empty .Values.zoneLabel | ternary 300 800) }}
+sentinel down-on-silent-host {{ $master }} {{ include "redoubt.silentHostMs" . }}
 {{- end }}
 sentinel strict-trust yes
 {{ .Values.sentinelConfig }}
