@@ -34,7 +34,10 @@ pub fn advice(findings: &[Finding], in_full: bool) -> Vec<String> {
             );
         } else if !effects.is_empty() {
             let names = names_of(effects.into_iter());
-            lines.push(wrapped(INDENT, &format!("What follows from this, as --verbose shows: {names}")));
+            lines.push(wrapped(
+                INDENT,
+                &format!("It causes further findings, which --verbose explains: {names}"),
+            ));
         }
     }
     lines

@@ -315,7 +315,7 @@ fn plan(
         steps.push(format!("Back up the present data into {}.", folder.display()));
     }
     if args.merge {
-        steps.push(format!("Add to {masters} what they lack of the {what} in {}.", origin.name));
+        steps.push(format!("Of the {what} in {}, write those that are missing on {masters}.", origin.name));
     } else if args.chooses_keys() {
         let (keys, name) = (contents.keys(), &origin.name);
         steps.push(format!("OVERWRITE on {masters} the {keys} chosen keys of {name}."));

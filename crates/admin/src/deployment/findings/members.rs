@@ -61,7 +61,7 @@ pub(super) fn put_off_removals(deployment: &Deployment, found: &mut Found) {
     }
     let removes = |act: &Act| matches!(act, Act::Run { words } if words[0] == "remove");
     for finding in found.0.iter_mut().filter(|finding| finding.fix.acts.iter().any(removes)) {
-        let text = "Start it unless `recover` has given it up, and see its log. If it is gone for good, `redoubtctl remove` it once service has returned.";
+        let text = "Start it unless you have run `recover` without it, and see its log. If it is gone for good, `redoubtctl remove` it once service has returned.";
         finding.fix = Fix::new(text, [Act::start(deployment.down()), Act::Wait]);
     }
 }
@@ -125,7 +125,7 @@ fn judge_member(deployment: &Deployment, member: &Member, kind: &str, found: &mu
             } else if deployment.sites().len() == 1 {
                 "Start it once the line between the sites works, unless `recover` has made the others forget it"
             } else {
-                "Start it unless `recover` has given it up"
+                "Start it unless you have run `recover` without it"
             };
             let when = if is_master { " once a replica has taken over" } else { "" };
             // Sentinels forget all members that are down at once, and a host of a cluster has several nodes.
@@ -135,7 +135,12 @@ fn judge_member(deployment: &Deployment, member: &Member, kind: &str, found: &mu
                 if is_with_others { "all that are down are" } else { "it is" },
                 Act::run(["remove", &joined(&gone, ",")]),
             );
-            let fix = format!("{first}, and see its log. If {who} gone for good, run {remove}{when}.");
+            let instead = match deployment.members().any(Member::is_redoubt) {
+                true => " To put a new host in its place, follow docs/hosts.md instead.",
+                false => "",
+            };
+            let fix =
+                format!("{first}, and see its log. If {who} gone for good, run {remove}{when}.{instead}");
             let fix = Fix::new(fix, [Act::start(gone), if is_master { Act::Wait } else { remove }]);
             found.add(gravity, name, [member], format!("{kind} {member} is down. {why}"), fix);
         }

@@ -72,8 +72,8 @@ pub fn offer(
             Result::Ok(())
         };
     for candidate in all.iter().rev().take(SHOWN_CANDIDATES) {
-        let effect = "The keys that it reached get their earlier values, or are deleted if those have expired. All others \
-                      stay. With --merge, only missing keys return.";
+        let effect = "The keys that it changed get their earlier values back, and all others stay. A key whose earlier value \
+                      has expired is deleted. With --merge, only missing keys return.";
         print(
             candidate,
             candidate.obstacle(listed)?,

@@ -23,7 +23,7 @@ pub fn set(ctl: &Ctl, folder: &mut Folder, url: &str) -> Result {
     folder.set_archive(url, &keys);
     let path = folder.path.display();
     ctl.out.say(format_args!(
-        "All writes are archived in {url}. Keep {path} away from the hosts: it has the archive's secret."
+        "All writes are archived in {url}. Keep a copy of {path} on another machine than the hosts, since a restore needs the secret in it."
     ));
     let mut all = folder.hosts.values().map(|own| files::settings(own, ARCHIVE));
     let sources_of_keys = [KEY_NAMES[0], "credentials-file", "instance-role", "web-identity"];
