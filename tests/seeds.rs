@@ -324,3 +324,9 @@ fn a_power_cut_in_the_middle_of_a_switch_needs_no_person() {
         assert!(outcome.violation.is_none(), "{seed}: {:?}", outcome.violation);
     }
 }
+
+#[test]
+fn a_former_masters_pop_that_a_recovery_keeps_may_lack_the_writes_that_it_gives_up() {
+    let outcome = run(Plan::draw(8912, Scenario::Sites), Scenario::Sites, Trace::default());
+    assert!(outcome.violation.is_none(), "{:?}", outcome.violation);
+}

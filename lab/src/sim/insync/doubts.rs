@@ -6,7 +6,7 @@
 use redoubt_insync::{LONGEST_DOUBT_MS, Ms};
 
 use super::Entry;
-use super::promise::Reply;
+use super::promise::{Reply, begins_with};
 use crate::sim::world::World;
 
 /// The pops of one term that wait for their fate.
@@ -68,6 +68,23 @@ impl World {
             }
             if !doubt.replies.is_empty() {
                 self.stores[n].doubts.push(doubt);
+            }
+        }
+    }
+
+    /// Notes that a recovery has shortened the history. A former master's pop that followed all of the rest has missed only
+    /// writes that are given up.
+    pub(super) fn excuse_pops(&mut self) {
+        for store in &mut self.stores {
+            let held = store.held.iter_mut().map(|(_, reply)| (&store.log, reply));
+            let in_doubt = store
+                .doubts
+                .iter_mut()
+                .flat_map(|Doubt { log, replies, .. }| replies.iter_mut().map(|reply| (&*log, reply)));
+            for (log, reply) in held.chain(in_doubt) {
+                if reply.written().is_some_and(|end| begins_with(&log[..end], &self.promise.history)) {
+                    reply.excuse_lost_writes();
+                }
             }
         }
     }

@@ -66,6 +66,7 @@ impl World {
             let last_write = self.promise.history[..kept].iter().rposition(|entry| entry.beat.is_none());
             self.promise.history.truncate(last_write.map_or(0, |at| at + 1));
             self.stores[chosen].held.iter_mut().for_each(|(_, reply)| reply.excuse_lost_writes());
+            self.excuse_pops();
             // The power cut may have taken the bytes that a set held in the place of a pop, which then returns.
             self.promise.given_up.retain(|pop| self.stores[chosen].log.iter().all(|entry| entry.id != *pop));
         } else {

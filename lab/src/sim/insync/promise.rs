@@ -89,7 +89,7 @@ impl Reply {
     }
 }
 
-fn begins_with(log: &[Entry], start: &[Entry]) -> bool {
+pub(super) fn begins_with(log: &[Entry], start: &[Entry]) -> bool {
     log.get(..start.len()).is_some_and(|part| part.last() == start.last())
 }
 
