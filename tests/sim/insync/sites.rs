@@ -43,10 +43,19 @@ fn a_takeover_leaps_ahead_although_the_other_site_still_seems_to_be_in_reach() {
 }
 
 #[test]
-fn a_sentinel_at_either_site_says_how_many_sentinels_the_other_has() {
-    tell(on_two_sites(0), &[], |w| {
-        for s in [0, w.sentinels.len() - 1] {
+fn a_sentinel_at_either_site_says_how_many_sentinels_the_other_has_also_while_all_have_seats() {
+    let all_count = |w: &mut World| {
+        for s in 0..w.sentinels.len() {
             says(w, s, "MASTER m0", &format!("other-site-sentinels {}", w.sentinels.len() / 2));
         }
+    };
+    tell(on_two_sites(10 * MS), &[], |w| {
+        all_count(w);
+        w.name_serving_site(1);
+        until(w, |w| w.members().len() == 4);
+        w.run(2 * SECOND);
+        w.pursue_switch();
+        until(w, |w| w.record_of(0).is_some_and(|record| !record.former_seats.is_empty()));
+        all_count(w);
     });
 }

@@ -161,7 +161,8 @@ impl Core {
         let warning = self.check_unblocked(m, now).err().or_else(|| Some(warning(record?)?.to_owned()));
         let replicas = record.map(|record| ("insync-replicas", record.replicas.len().to_string()));
         let elsewhere = record.filter(|record| record.settings.serving.is_named()).map(|record| {
-            let is_elsewhere = |id: &&String| record.leaves_out(id) != record.leaves_out(&self.id);
+            let scene = self.scene(m, now);
+            let is_elsewhere = |id: &&String| scene.is_at_other_site(id, record);
             ("other-site-sentinels", self.masters[m].peers.keys().filter(is_elsewhere).count().to_string())
         });
         replicas.into_iter().chain(elsewhere).chain(warning.map(|text| ("insync-warning", text)))

@@ -41,6 +41,14 @@ impl Scene<'_> {
         self.peer(run_id)?.report?.as_ref().ok()?.site
     }
 
+    /// Whether a Sentinel is not at our site. If it has not said where it is, the seats of `record` tell.
+    pub fn is_at_other_site(&self, run_id: &str, record: &Record) -> bool {
+        match self.site_of(run_id) {
+            Some(theirs) => record.settings.serving.separates(theirs, self.site),
+            None => record.leaves_out(run_id) != record.leaves_out(self.id.0),
+        }
+    }
+
     /// Whether a seat has no place in `record`, whose master is at `site`. A Sentinel that has not said where it is stays as it is.
     pub(super) fn is_misplaced(&self, seat: &Seat, record: &Record, site: Site) -> bool {
         let serving = record.settings.serving;
