@@ -156,6 +156,11 @@ async fn a_new_shard_gets_slots_when_it_has_a_node_at_the_standby() {
         .await
         .ends(1, &["no node of the target's shard works at the standby site"]);
     run(&cluster, "add @0 @5 --yes").await.ends(0, &[]);
+    let knows_zones = async || {
+        let shards = format!("{:?}", cluster.nodes[4].ask::<redis::Value>(&["CLUSTER", "SHARDS"]).await);
+        if shards.matches("south").count() == 2 { Ok(()) } else { Err(shards) }
+    };
+    wait::until("the new master knows the zone of its replica", LIMIT, knows_zones).await.unwrap();
     run(&cluster, "add @0 @4 --shard --yes").await.ends(0, &["equal shares"]);
     let owner = cluster.owner(0).await.unwrap();
     assert_eq!(cluster.nodes[owner].ask::<String>(&["GET", &key_in(0)]).await.unwrap(), "kept");

@@ -80,7 +80,8 @@ async fn with_redis_tools_the_manual_shows_what_a_failover_and_an_undo_print() {
     desk.send("GET greeting").await.ends(0, &["hello"]);
 
     desk.run(desk.note("kill -9")).await.ends(0, &[]);
-    let status = desk.until("redoubtctl status", &["Connection refused", "(member-down)", " in sync "]).await;
+    let status =
+        desk.until("redoubtctl status", &["Connection refused", "Degraded (member-down)", " in sync "]).await;
     check_output(TUTORIAL, "status after the kill", &status);
     let history = desk.until("redoubtctl history", &["failover", "promotion"]).await;
     check_output(TUTORIAL, "history", &history);
