@@ -156,6 +156,8 @@ async fn takes_over(mut site: Site) {
     site.rig.end(&NORTH, End::Kill, &mut rand::rng()).await.unwrap();
     site.written = shared;
     site.await_advice_to_recover().await;
+    let status = site.ctl(&["status"]).await.out;
+    assert!(status.contains("(docs/standby.md)"), "{status}");
     for tag in TAGS {
         let mut is_served = false;
         for node in site.nodes_on(&SOUTH) {

@@ -30,6 +30,8 @@ impl Feed {
         let reason = match asked.and_then(|(replid, wanted)| Some((replid, parse_integer(wanted)?))) {
             None => SyncReason::NoHistory,
             Some((replid, wanted)) => match self.lineage.can_continue(replid, wanted, None) {
+                // A new node starts as a master, with an id of its own and an empty stream.
+                Err(Mismatch::UnknownId) if wanted <= 1 => SyncReason::NoHistory,
                 Err(Mismatch::UnknownId) => SyncReason::OtherHistory,
                 Err(Mismatch::BeyondSecond { .. }) => SyncReason::Ahead,
                 _ if u64::try_from(wanted).is_ok_and(|at| at > self.lineage.offset() + 1) => {
@@ -85,6 +87,7 @@ mod tests {
         let options = ReplicaOptions { listening_port: 7, ..ReplicaOptions::default() };
         for (replid, wanted, reason) in [
             ("?", "-1", SyncReason::NoHistory),
+            ("other", "1", SyncReason::NoHistory),
             ("other", "5", SyncReason::OtherHistory),
             (old.as_str(), "102", SyncReason::Ahead),
             (new.as_str(), "202", SyncReason::Ahead),

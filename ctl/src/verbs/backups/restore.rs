@@ -321,7 +321,7 @@ fn plan(
         steps.push(format!("OVERWRITE on {masters} the {keys} chosen keys of {name}."));
         if contents.expired > 0 {
             steps.push(format!(
-                "DELETE the {} chosen keys whose values of then have expired.",
+                "DELETE the {} chosen keys whose earlier values have expired by now.",
                 contents.expired
             ));
         }

@@ -36,7 +36,7 @@ impl Deployment {
         if let Some(secs) = self.archive_lag_secs() {
             lines.push(format!("The archive reaches to {} ago.", span(secs)));
         } else if self.expects_archive() {
-            lines.push("It is not known how far the archive reaches.".into());
+            lines.push("It is not known at present how far the archive reaches.".into());
         }
         lines.extend(
             self.last_backup().map(|backup| format!("The last backup is {} old.", span(backup.age_secs))),

@@ -188,10 +188,13 @@ impl Fix {
     }
 
     /// Starting the members that are down, or else `recover`.
-    pub(super) fn start_or_recover<'a>(down: impl IntoIterator<Item = &'a Member>) -> Fix {
+    pub(super) fn start_or_recover(deployment: &Deployment) -> Fix {
         let recover = Act::run(["recover"]);
-        let text = format!("Start the members that are down. If they are gone for good, run {recover}.");
-        Fix::new(text, [Act::start(down), recover])
+        let mut text = format!("Start the members that are down. If they are gone for good, run {recover}.");
+        if deployment.serving_site().is_named() {
+            text += " If the serving site is lost, that lets the standby take over (docs/standby.md).";
+        }
+        Fix::new(text, [Act::start(deployment.down()), recover])
     }
 }
 

@@ -28,7 +28,7 @@ pub(super) fn judge(deployment: &Deployment, found: &mut Found) {
                     (Degraded, "member-down", "Node")
                 };
                 let text = format!("{kind} {} is down. {why}", node.member);
-                found.add(gravity, name, [&node.member], text, Fix::start_or_recover(deployment.down()));
+                found.add(gravity, name, [&node.member], text, Fix::start_or_recover(deployment));
             }
             _ => judge_member(deployment, &node.member, if is_needed { "Master" } else { "Node" }, found),
         }
@@ -136,7 +136,7 @@ fn judge_member(deployment: &Deployment, member: &Member, kind: &str, found: &mu
                 Act::run(["remove", &joined(&gone, ",")]),
             );
             let instead = match deployment.members().any(Member::is_redoubt) {
-                true => " To put a new host in its place, follow docs/hosts.md instead.",
+                true => " To put a new host in its place, follow docs/hosts.md#replace-a-dead-host instead.",
                 false => "",
             };
             let fix =
@@ -249,8 +249,11 @@ fn judge_disk(node: &Node, is_master: bool, found: &mut Found) {
     }
     if let file @ [_, ..] = info.aside_file.as_bytes() {
         let text = format!("Node {member} gave up data, and set them aside as {}.", file.escape_ascii());
-        let fix = "`redoubtctl restore FILE --merge` adds those of its keys that are missing, also ones that were deleted on purpose. \
- Then delete the file, or move it away.";
+        let fix = format!(
+            "As root on {}, `redoubtctl restore FILE --merge` adds those of its keys that are missing, also ones that were deleted \
+             on purpose. Then delete the file, or move it away.",
+            member.host
+        );
         let archive = Act::Archive { host: member.host.clone(), file: info.aside_file.clone() };
         found.add(Risk, "data-set-aside", [member], text, Fix::new(fix, [archive]));
     }

@@ -40,7 +40,7 @@ pub(super) fn judge(deployment: &Deployment, found: &mut Found) {
         let place = if deployment.serving_site().is_named() { " at the master's site" } else { "" };
         let text =
             format!("No failover is possible: it needs {needed} Sentinels{place}, and {voters} answer.");
-        found.add(Degraded, "no-quorum", members(), text, Fix::start_or_recover(deployment.down()));
+        found.add(Degraded, "no-quorum", members(), text, Fix::start_or_recover(deployment));
     }
     for stands_by in [false, true] {
         judge_settings(deployment, &Vec::from_iter(deployment.sentinels_at(stands_by)), found);

@@ -87,7 +87,7 @@ fn judge_set(deployment: &Deployment, master: &Node, reports: &[(&Member, &Field
                     ),
                 },
             ),
-            (true, _) => Fix::start_or_recover(deployment.down()),
+            (true, _) => Fix::start_or_recover(deployment),
             (false, _) if !is_all_up => {
                 Fix::new("Start the members that are down.", [Act::start(deployment.down())])
             }

@@ -54,7 +54,8 @@ pub fn run(ctl: &Ctl, archive: &Archive, period: &Period) -> Result {
         return Err(Error::no(redoubt_admin::terminal::joined(faults, "\n")));
     }
     ctl.out.say(format_args!(
-        "[OK] Read {} snapshots and {} objects of writes. {compared} snapshots follow another, and equal its replay.",
+        "[OK] Read {} snapshots and {} objects of writes. {compared} snapshots could be compared with the \
+         replay of an earlier one, and none differs.",
         catalog.bases.iter().filter(|base| check.read.contains(&Name::Base(**base))).count(),
         catalog.segments.len()
     ));

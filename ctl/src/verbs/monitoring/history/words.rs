@@ -46,7 +46,7 @@ pub fn details(event: &Event) -> String {
         }
         Event::FullSync { replica, reason } => {
             let why = match reason {
-                SyncReason::NoHistory => "had no data to continue from",
+                SyncReason::NoHistory => "had no replication history to continue from",
                 SyncReason::OtherHistory => "had data of another history",
                 SyncReason::Ahead => "was ahead of this master",
                 SyncReason::Backlog => {
