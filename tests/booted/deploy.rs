@@ -327,7 +327,9 @@ async fn kills(mode: &'static str) {
 async fn release_0_3(mode: &'static str) {
     let mut life = Life::before(mode, 3).await;
     pack_release(&life.site.scratch, "released/third");
-    life.site.desk(&format!("{}; {DEPLOY}/old | grep 'lacks sync-when-alone'", init(mode))).await;
+    life.site
+        .desk(&format!("{}; {DEPLOY}/old | grep 'Release 0.3 lacks .*sync-when-alone'", init(mode)))
+        .await;
     let version = env!("CARGO_PKG_VERSION");
     for (what, packages, version) in
         [("the upgrade", "", version), ("the way back", "/old", "0.3.0"), ("the upgrade again", "", version)]
