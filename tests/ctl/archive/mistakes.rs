@@ -197,7 +197,8 @@ async fn the_undo_of_a_series_or_of_a_flush_leaves_other_keys_and_the_functions_
     vault.archived("PING").await;
     let line = format!("archive log DEL {until}");
     let (series, flush) = tokio::join!(vault.ctl(&line), vault.ctl("archive log FLUSHALL"));
-    for log in [series.ends(0, &["All 2 deletions", "its expiry"]), flush.ends(0, &["if those have expired"])]
+    for log in
+        [series.ends(0, &["All 2 deletions", "its expiry"]), flush.ends(0, &["earlier value has expired"])]
     {
         vault.ctl(&offers(log).pop().unwrap()).await.ends(0, &[]);
     }
