@@ -43,6 +43,6 @@ pub async fn run(args: GroupsArgs) -> Result<()> {
         keep: args.deployment.keep,
     };
     let samples = groups::run(&options).await?;
-    print!("{}", by_size::table("groups", &options.systems, &samples));
+    print!("{}", by_size::table("groups", &samples, by_size::with_version));
     save(args.repeat.json, &samples)
 }

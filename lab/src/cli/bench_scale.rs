@@ -48,6 +48,6 @@ pub async fn run(args: ScaleArgs) -> Result<()> {
         (Duration::from_millis(args.duration_ms), args.repeat.rounds, args.deployment.keep);
     let options = Options { scenarios, systems, idle, rounds, keep };
     let samples = scale::run(&options).await?;
-    print!("{}", by_size::table("nodes", &options.systems, &samples));
+    print!("{}", by_size::table("nodes", &samples, by_size::with_version));
     save(args.repeat.json, &samples)
 }

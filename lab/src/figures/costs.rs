@@ -5,7 +5,7 @@ use serde::Deserialize;
 use super::{SYSTEMS, TITLES, cells, faults, lacking, whole};
 use crate::bench::speed::everyday;
 use crate::bench::table::Table;
-use crate::bench::{archive, median, memory, saves, speed, throughput};
+use crate::bench::{archive, by_size, median, memory, saves, speed, throughput};
 use crate::compare::passes::Pass;
 use crate::error::Result;
 
@@ -43,10 +43,18 @@ fn row<'a>(table: &'a Table, label: &str) -> Result<&'a [String]> {
     found.map(|row| &row[1..]).ok_or_else(|| lacking(&format!("the row '{label}'")))
 }
 
+/// A system's heading in the manual. Some benchmarks call Redoubt by the name of its program.
+fn title(name: &str) -> String {
+    let system = name.strip_suffix("-node").unwrap_or(name);
+    SYSTEMS.iter().position(|known| *known == system).map_or(name, |at| TITLES[at]).into()
+}
+
 pub fn of_the_set(samples: &[throughput::Sample]) -> Result<String> {
-    let title =
-        |name: &str| SYSTEMS.iter().position(|system| *system == name).map_or(name, |at| TITLES[at]).into();
     table(&throughput::cost_table(samples, title))
+}
+
+pub fn of_a_node(samples: &[by_size::Sample]) -> Result<String> {
+    table(&by_size::table("nodes", samples, |name, _| title(name)))
 }
 
 /// The requests a second of so many systems, of which Redoubt is the first.

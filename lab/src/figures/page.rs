@@ -57,6 +57,7 @@ impl<'a> Page<'a> {
         match kind {
             "outage" => costs::failovers(&store.results::<Vec<_>>(step)?),
             "cost" => costs::of_the_set(&store.results::<Vec<_>>(step)?),
+            "scale" => costs::of_a_node(&store.results::<Vec<_>>(step)?),
             "rates" => costs::rates(&store.results::<Vec<_>>(step)?, label, SYSTEMS.len()),
             "own-rate" => costs::rates(&store.results::<Vec<_>>(step)?, label, 1),
             "libraries" => costs::table(&clients::summary(&store.results::<Vec<_>>(step)?)),
