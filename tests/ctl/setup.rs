@@ -5,6 +5,7 @@ mod large;
 mod libraries;
 mod limits;
 mod queues;
+mod report;
 mod shards;
 mod simple;
 mod verdicts;

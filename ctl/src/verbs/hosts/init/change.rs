@@ -92,14 +92,24 @@ pub fn run(ctl: &Ctl, path: &Path, entrance: &Entrance, standby_ip: Option<Virtu
     if ctl.stops_here() {
         return Ok(());
     }
-    folder.keep_copies(folder.changes()?.into_keys())?;
+    let changes = folder.changes()?;
+    // An interrupted run may have written the applications' files already.
+    let concerns_applications =
+        was_interrupted || changes.keys().any(|name| Path::new(name).starts_with(files::APPLICATION));
+    folder.keep_copies(changes.into_keys())?;
     folder.save()?;
     requests.iter().for_each(|line| ctl.out.say(line));
+    let then = match concerns_applications {
+        true => format!(
+            ", and then copy the files of {} to your applications again",
+            path.join(files::APPLICATION).display()
+        ),
+        false => String::new(),
+    };
     ctl.out.say(format_args!(
-        "[OK] The files are in {}. Run `{}`, and then copy the files of {} to your applications again.",
+        "[OK] The files are in {}. Run `{}`{then}.",
         path.display(),
-        folder.deploy_command(),
-        path.join(files::APPLICATION).display()
+        folder.deploy_command()
     ));
     Ok(())
 }

@@ -61,7 +61,8 @@ pub fn describe(ctl: &Ctl, folder: &Folder, hosts: &[Host]) {
 fn describe_zones(ctl: &Ctl, blueprint: &Blueprint) {
     let zones = blueprint.hosts_by_zone();
     for (zone, hosts) in &zones {
-        ctl.out.say(printable(&format!("Zone {zone} has {}.", joined(hosts, ", "))));
+        let kind = if blueprint.has_sites() && !zone.contains('/') { "Site" } else { "Zone" };
+        ctl.out.say(printable(&format!("{kind} {zone} has {}.", joined(hosts, ", "))));
     }
     for host in blueprint.hosts.iter().filter(|host| !zones.is_empty() && blueprint.zone_of(host).is_none()) {
         ctl.out.say(format_args!(
