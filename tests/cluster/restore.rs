@@ -17,14 +17,15 @@ const AS_SHIPPED: &str = "shutdown-on-sigterm failover\nsave 3600 1";
 const RESTORE: &str = "Start a master from a snapshot";
 const MOMENT: &str = "Cut an append-only file";
 
-/// The blocks of commands in a section, each with the last bold label before it, which says where to type it.
+/// The blocks of commands in a section, each with the last bold label before it, which says where to type it. Every command
+/// has to succeed, so the `&&` between two is left out.
 fn blocks(heading: &str) -> Vec<(String, Vec<String>)> {
     let page = include_str!("../../docs/backups.md");
     let section = page.split("\n## ").find(|section| section.starts_with(heading)).unwrap();
     let mut blocks: Vec<(String, Vec<String>)> = Vec::new();
     for line in section.lines() {
         if line.starts_with("    ") {
-            blocks.last_mut().unwrap().1.push(line.trim().to_owned());
+            blocks.last_mut().unwrap().1.push(line.trim().trim_end_matches(" &&").to_owned());
         } else if let Some(place) = line.split("**").nth(1) {
             blocks.push((place.trim_end_matches(':').to_lowercase(), Vec::new()));
         }
@@ -50,12 +51,12 @@ impl Reader {
             match line.as_str() {
                 "systemctl stop redoubt-node@6379" => server.terminate().await.unwrap(),
                 "systemctl start redoubt-node@6379" => server.restart().await.unwrap(),
-                _ => self.runs(server, line).await,
+                _ => drop(self.runs(server, line).await),
             }
         }
     }
 
-    async fn runs(&self, server: &Server, line: &str) {
+    async fn runs(&self, server: &Server, line: &str) -> Said {
         let port = format!("-p {}", server.port());
         let line = (line.replace("-p 6379", &port).replace("-p 26379", &port))
             .replace("10.0.0.1:6379", &server.addr().to_string())
@@ -71,7 +72,7 @@ impl Reader {
         shell.env("CTL", binaries::built("redoubtctl").unwrap()).env_remove("REDOUBTCTL_ADDRESS");
         shell.env("REDOUBTCTL_CONFIG", "/dev/null").env("REDOUBTCTL_PROBE_TIMEOUT", "5000");
         shell.env("XDG_STATE_HOME", &self.backups).stdin(Stdio::null());
-        Said::of(shell.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap()).await.has(&[]);
+        Said::of(shell.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap()).await.has(&[])
     }
 
     /// Takes the manual's four steps of a restore, with step 2 from the section `heading`. The first of `nodes` is the
@@ -227,6 +228,26 @@ mod with_redis_tools {
         hold(nodes, "{bar}precious").await;
         cluster.settled().await.unwrap();
         assert!(is_restored(&cluster.nodes[0]).await);
+    }
+
+    #[tokio::test]
+    async fn the_plan_for_the_file_of_one_node_names_the_shards_that_it_would_empty() {
+        let cluster = Cluster::start(&calm(2, 0), crate::scratch()).await.unwrap();
+        let (reader, saved, other) =
+            (Reader::new(cluster.scratch().path()), &cluster.nodes[0], &cluster.nodes[1]);
+        count_up(&cluster, 1).await;
+        reader.runs(saved, &blocks("A single snapshot")[0].1.join("\n")).await;
+        let restore = "redoubtctl restore 10.0.0.1:6379 /backups/monday.rdb";
+        reader
+            .runs(saved, &format!("{restore} --dry-run"))
+            .await
+            .has(&[&format!("Leave {} EMPTY", other.addr()), "--slots"]);
+        count_up(&cluster, 2).await;
+        let before = other.ask::<u64>(&["DBSIZE"]).await.unwrap();
+        for advice in ["--merge", "--slots 0-8191"] {
+            assert!(!reader.runs(saved, &format!("{restore} {advice}")).await.out.contains("EMPTY"));
+            assert_eq!(other.ask::<u64>(&["DBSIZE"]).await.unwrap(), before);
+        }
     }
 
     #[tokio::test]

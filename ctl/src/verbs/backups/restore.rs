@@ -55,7 +55,7 @@ pub struct Arguments {
     /// Only add the keys and function libraries that the deployment lacks, and replace nothing
     #[arg(long)]
     merge: bool,
-    /// Take only this database of the source. In a cluster its keys go into database 0
+    /// Replace ALL data with this one database of the source; --db keeps the other databases. In a cluster the keys go into database 0
     #[arg(long, value_name = "N", conflicts_with = "databases")]
     database: Option<u32>,
     /// Where to put the backup of what is replaced [default: beside the source; for an archive, the current folder]
@@ -328,9 +328,22 @@ fn plan(
     } else {
         steps.push(format!("DELETE all {held} keys, in all databases, and all functions on {masters}."));
         steps.push(format!("Write the {what} of {}.", origin.name));
+        steps.extend(emptied_shards(deployment, contents));
     }
     steps.push("Wait until the replicas have them.".into());
     steps
+}
+
+/// The step of a plan that names the shards whose keys nothing replaces. One node's file does not say that it holds only one shard.
+fn emptied_shards(deployment: &Deployment, contents: &Contents) -> Option<String> {
+    let gets_nothing = |master: &&Node| contents.share_of(&deployment.shards[master.shard].slots).keys == 0;
+    let emptied = Vec::from_iter(serving(deployment).filter(|master| master.keys() > 0).filter(gets_nothing));
+    (deployment.shards.len() > 1 && !emptied.is_empty()).then(|| {
+        format!(
+            "Leave {} EMPTY, since the source has no key of their slots. For the file of one shard, pass --merge or --slots instead.",
+            printable(&joined(emptied.iter().map(|master| &master.member), ", "))
+        )
+    })
 }
 
 /// The masters that own slots.
