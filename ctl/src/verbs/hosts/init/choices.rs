@@ -11,7 +11,7 @@ use crate::folder::blueprint::{self, AppendFsync, Blueprint, Host, Mode, Passwor
 use crate::folder::sites::Sites;
 use crate::folder::{Result, USUAL_FOLDER, certificates, volume};
 
-const WAY_IN: &str = "The way in";
+const CONNECTING: &str = "How clients connect";
 /// The value of an option that takes something away.
 const NONE: &str = "none";
 const NODE_PORT: u16 = 6379;
@@ -108,22 +108,22 @@ pub struct Entrance {
     pub cache: bool,
     /// For applications that send no user name, or cannot log in to Sentinels: the application's password alone logs
     /// in, and Sentinels name the master without a login
-    #[arg(long, help_heading = WAY_IN)]
+    #[arg(long, help_heading = CONNECTING)]
     pub simple_login: bool,
     /// An unused address of a network that all hosts with data are in, which then follows the master. With none,
     /// there is no virtual IP
-    #[arg(long, value_name = "ADDRESS/PREFIX", help_heading = WAY_IN)]
+    #[arg(long, value_name = "ADDRESS/PREFIX", help_heading = CONNECTING)]
     vip: Option<String>,
     /// The hosts' interface for that address. With auto, each host takes the one whose network contains it [default: auto,
     /// and with --change what each host has]
-    #[arg(long, value_name = "NAME", requires = "vip", help_heading = WAY_IN)]
+    #[arg(long, value_name = "NAME", requires = "vip", help_heading = CONNECTING)]
     pub interface: Option<String>,
     /// For a network that allows no virtual IP: write application/haproxy.cfg, and turn on the health checks that it needs
-    #[arg(long, help_heading = WAY_IN)]
+    #[arg(long, help_heading = CONNECTING)]
     pub haproxy: bool,
     /// A further DNS name or address for all certificates, by which clients reach the virtual IP or HAProxy
     #[arg(long = "dns-name", value_name = "NAME", value_delimiter = ',', value_parser = certificates::name)]
-    #[arg(conflicts_with = "no_tls", help_heading = WAY_IN)]
+    #[arg(conflicts_with = "no_tls", help_heading = CONNECTING)]
     pub names: Vec<String>,
 }
 

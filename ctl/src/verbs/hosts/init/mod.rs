@@ -37,7 +37,7 @@ pub struct Arguments {
     /// With --join: a host that is gone or shall go, which the next `deploy` removes
     #[arg(long, value_name = "HOST", requires = "join", conflicts_with = "Choices")]
     replaces: Vec<String>,
-    /// Change the deployment that was made in this folder, with --memory, --http-port, --archive or the options under "The way in"
+    /// Change the deployment that was made in this folder, with --memory, --http-port, --archive or the options under "How clients connect"
     #[arg(long, value_name = "FOLDER", requires = "Entrance", conflicts_with_all = ["Choices", "join", "replaces", "hosts", "witnesses"])]
     change: Option<PathBuf>,
     /// The site that serves. The hosts of the other site stand by. Write each host as HOST=SITE, or as HOST=SITE/ZONE.
