@@ -5,8 +5,8 @@ use clap::{Arg, Command, CommandFactory};
 use super::args::Cli;
 
 const AFTER_HELP: &str = "\
-ADDRESS is any member: HOST:PORT, redis://[USER[:PASSWORD]@]HOST[:PORT], or rediss://… for TLS. Without it, the members
-in REDOUBTCTL_ADDRESS or in the file are asked. Passwords come from the file, from --askpass, or from REDISCLI_AUTH and
+ADDRESS is any member: HOST:PORT, redis://[USER[:PASSWORD]@]HOST[:PORT], or rediss://… for TLS. Without it, the members \
+in REDOUBTCTL_ADDRESS or in the file are asked. Passwords come from the file, from --askpass, or from REDISCLI_AUTH and \
 REDOUBTCTL_SENTINEL_AUTH.
 
 Exit codes: 0 done, 1 failed, 2 wrong command line, 3 the answer is no (a finding, or a host that must not stop).
@@ -15,7 +15,7 @@ Examples:
   redoubtctl status 10.0.0.1:6379
   redoubtctl can-stop 10.0.0.1:6379 10.0.0.2
 
-The manual: /usr[/local]/share/doc/redoubt/docs/redoubtctl.md";
+The manual: docs/redoubtctl.md in the sources, and in /usr[/local]/share/doc/redoubt on each host";
 
 /// The verbs in the groups of the manual.
 const GROUPS: [(&str, &str); 11] = [
@@ -38,7 +38,7 @@ const USUAL_OPTIONS: [&str; 4] = ["config", "yes", "dry_run", "json"];
 const USUAL_CHOICES: &str =
     "hosts witnesses join replaces change mode out shards replicas memory archive cache vip";
 
-/// The examples, without the program's name. Each begins with its verb.
+/// The examples, without the program's name. Each begins with its verb, and with its subcommand if the verb has any.
 const EXAMPLES: &str = "\
 init --mode sentinel --vip 10.0.0.100/24 10.0.0.1 10.0.0.2 10.0.0.3
 init --mode sentinel --witness small1 db1 db2
@@ -53,6 +53,8 @@ rebuild 10.0.0.1 10.0.0.2 10.0.0.3
 add 10.0.0.4
 remove 10.0.0.2
 cert renew
+cert request --dns-name redis.example.com
+cert drop-old
 status --config redoubt-hosts
 status 10.0.0.1:6379
 can-stop 10.0.0.2
@@ -66,19 +68,46 @@ pause --for 30m
 resume
 restart --command 'ssh {host} sudo systemctl restart {unit}'
 config diff
+config get 'maxmemory*'
 config set maxmemory-policy allkeys-lru
+user list
+user set app on '~app:*' +@read --password-file app.password
 user copy app --from 10.0.0.1:6379
+user diff
+user delete app
 password add application --deploy
+password drop-old application --deploy
+password renew
 recover --dry-run
 report --config redoubt-hosts
+archive list
 archive log FLUSHALL FLUSHDB
+archive verify --since 2d
+archive extract /backups --to 'yesterday 14:30'
+archive prune --dry-run
+archive create --archive archive.conf
+archive run --archive archive.conf
 backup /backups
 restore /backups
 restore --to 'yesterday 14:30' --match 'cart:*'
 move 10.0.9.1:6379 10.0.0.1:6379
 move 10.0.9.1:6379 10.0.0.1:6379 --cut-over
 verify 10.0.9.1:6379 10.0.0.1:6379
-cluster check 10.0.0.1:6379";
+cluster check 10.0.0.1:6379
+cluster rebalance 10.0.0.1:6379 --cluster-use-empty-masters
+cluster fix 10.0.0.1:6379
+cluster create 10.0.0.1:6379 10.0.0.2:6379 10.0.0.3:6379
+cluster info 10.0.0.1:6379
+cluster add-node 10.0.0.4:6379 10.0.0.1:6379
+cluster del-node 10.0.0.1:6379 10.0.0.4:6379
+cluster reshard 10.0.0.1:6379 --cluster-from all --cluster-slots 1000
+cluster call 10.0.0.1:6379 DBSIZE
+cluster set-timeout 10.0.0.1:6379 5000
+cluster import 10.0.0.1:6379 --cluster-from 10.0.9.1:6379 --cluster-copy
+cluster backup 10.0.0.1:6379 /backups/monday
+cluster restore 10.0.0.1:6379 /backups/monday";
+/// The most examples of a verb whose subcommands show their own.
+const EXAMPLES_OF_A_GROUP: usize = 3;
 
 /// The command line with its short and its long help.
 pub fn program() -> Command {
@@ -86,7 +115,7 @@ pub fn program() -> Command {
     let choices = Vec::from_iter(USUAL_CHOICES.split(' '));
     program
         .mut_subcommand("init", |init| init.mut_args(|arg| shown_if(&choices, arg)))
-        .mut_subcommands(with_examples)
+        .mut_subcommands(|verb| with_examples("", verb))
         .after_help("`redoubtctl COMMAND -h` shows a command's options, and --help shows all.")
         .after_long_help(AFTER_HELP)
 }
@@ -100,9 +129,13 @@ fn shown_if(usual: &[&str], arg: Arg) -> Arg {
     }
 }
 
-/// Ends a verb's help with its examples. Its notes are left to the long help.
-fn with_examples(verb: Command) -> Command {
-    let own = EXAMPLES.lines().filter(|line| line.split(' ').next() == Some(verb.get_name()));
+/// Ends the help of a verb and of its subcommands with their examples. Notes are left to the long help. `before` has the words
+/// before the verb, each followed by a space.
+fn with_examples(before: &str, verb: Command) -> Command {
+    let start = format!("{before}{verb} ");
+    let most = if verb.has_subcommands() { EXAMPLES_OF_A_GROUP } else { usize::MAX };
+    let verb = verb.mut_subcommands(|inner| with_examples(&start, inner));
+    let own = EXAMPLES.lines().filter(|line| format!("{line} ").starts_with(&start)).take(most);
     let lines = String::from_iter(own.map(|line| format!("\n  redoubtctl {line}")));
     if lines.is_empty() {
         return verb;
@@ -174,10 +207,38 @@ mod tests {
         for verb in
             program.get_subcommands_mut().filter(|verb| !["help", "kubernetes"].contains(&verb.get_name()))
         {
-            let (short, long) = (verb.render_help().to_string(), verb.render_long_help().to_string());
-            assert!(short.lines().count() <= 50 && !short.contains("--tls-ciphers"), "{short}");
-            assert!(short.contains(&format!("Examples:\n  redoubtctl {verb}")), "{short}");
-            assert!(long.contains("--tls-ciphers") && long.matches("Examples:").count() == 1, "{long}");
+            check_help("", verb);
+        }
+    }
+
+    fn check_help(before: &str, verb: &mut Command) {
+        let (short, long) = (verb.render_help().to_string(), verb.render_long_help().to_string());
+        assert!(short.lines().count() <= 50 && !short.contains("--tls-ciphers"), "{short}");
+        assert!(short.contains(&format!("Examples:\n  redoubtctl {before}{verb}")), "{short}");
+        assert!(long.contains("--tls-ciphers") && long.matches("Examples:").count() == 1, "{long}");
+        assert!(verb.get_positionals().all(|arg| arg.get_help().is_some()), "{short}");
+        let before = format!("{before}{verb} ");
+        verb.get_subcommands_mut()
+            .filter(|inner| inner.get_name() != "help")
+            .for_each(|inner| check_help(&before, inner));
+    }
+
+    #[test]
+    fn a_host_after_the_h_of_redis_cli_is_an_error_and_no_request_for_help() {
+        let refusal = |line: &str| Cli::read(&words(&format!("ctl {line}"))).unwrap_err();
+        for line in [
+            "can-stop 10.0.0.1:6379 -h 10.0.0.2",
+            "backup -h db1 -p 6379 /backups",
+            "-h db1 status",
+            "cluster check -h db1",
+        ] {
+            assert_eq!(refusal(line).exit_code(), 2, "{line}");
+            assert!(refusal(line).to_string().contains("HOST:PORT"), "{line}");
+        }
+        for line in
+            ["-h", "status -h", "status -h --json", "-h status", "archive -h log", "status --help db1"]
+        {
+            assert_eq!(refusal(line).exit_code(), 0, "{line}");
         }
     }
 }

@@ -33,7 +33,7 @@ Examples:
   redoubtctl cluster add-node 10.0.0.4:7000 10.0.0.1:7000
   redoubtctl cluster rebalance 10.0.0.1:7000 --cluster-use-empty-masters
 
-The manual: /usr[/local]/share/doc/redoubt/docs/cluster.md";
+The manual: docs/cluster.md in the sources, and in /usr[/local]/share/doc/redoubt on each host";
 
 /// Parses the node's command line (program name first), if it names a cluster verb.
 pub(crate) fn parse(args: Vec<OsString>) -> Option<std::result::Result<Cli, clap::Error>> {

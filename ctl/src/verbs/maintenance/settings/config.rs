@@ -69,7 +69,10 @@ enum Action {
     /// Show the directives in which members differ, besides addresses and paths
     Diff,
     /// Show the directives that match a pattern, such as 'maxmemory*'
-    Get { pattern: String },
+    Get {
+        /// The name of a directive, or a pattern such as `maxmemory*`
+        pattern: String,
+    },
     /// Set a directive on all members that have it, so that it outlasts their restarts
     Set(Set),
 }
@@ -79,6 +82,7 @@ enum Action {
     all members. Keys that a lower `maxmemory` has evicted do not come back. If the command is killed, run \
     it again.")]
 struct Set {
+    /// The directive
     name: String,
     /// The value. Leave out a secret: it is then asked for, or read from standard input
     #[arg(allow_negative_numbers = true)]

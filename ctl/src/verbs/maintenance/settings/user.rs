@@ -55,6 +55,7 @@ enum Action {
     Diff,
     /// Create a user, or add rules to it, on all nodes and in their files
     Set {
+        /// The user
         name: String,
         /// Rules as ACL SETUSER takes them. Begin with `reset` to replace all earlier ones
         #[arg(required = true)]
@@ -70,6 +71,7 @@ enum Action {
     },
     /// Delete a user on all nodes and in their files, and close its connections
     Delete {
+        /// The user
         name: String,
         /// Delete the Sentinels' user and not the nodes'
         #[arg(long)]
@@ -79,6 +81,7 @@ enum Action {
     },
     /// Give a user the rules and passwords that it has on one member, on all members of that kind
     Copy {
+        /// The user
         name: String,
         /// The node or Sentinel on which the user is right
         #[arg(long, value_name = "HOST:PORT")]
