@@ -45,9 +45,13 @@ async fn record(node: &Server) -> HashMap<String, String> {
     node.ask(&["CLUSTER", "INSYNC"]).await.unwrap()
 }
 
-/// The replica in the set of the master at `master`.
+/// The replica in the set of the master at `master`. A record may have a replica's copy before it has the node's id.
 async fn member(cluster: &Cluster, master: usize) -> usize {
-    let id = record(&cluster.nodes[master]).await["replicas"].clone();
+    let named = async || match record(&cluster.nodes[master]).await {
+        record if record["replicas"].is_empty() => Err(format!("{record:?}")),
+        record => Ok(record["replicas"].clone()),
+    };
+    let id = wait::until("the record names a replica", LIMIT, named).await.unwrap();
     for node in (0..cluster.nodes.len()).filter(|node| cluster.nodes[*node].is_up()) {
         if cluster.id(node).await.unwrap() == id {
             return node;
