@@ -1,9 +1,11 @@
 //! The parts of the command line that all verbs share, those of `redoubtctl` and those after `cluster`.
 
+use std::ffi::OsString;
 use std::path::PathBuf;
 use std::process::exit;
 
-use clap::Args;
+use clap::error::ErrorKind;
+use clap::{Args, Command};
 
 use crate::link::tls::TlsFlags;
 use crate::terminal::without_passwords;
@@ -92,6 +94,22 @@ impl Options {
     pub fn has_typed_password(&self) -> bool {
         self.pass.is_some() && self.pass != std::env::var("REDISCLI_AUTH").ok()
     }
+}
+
+/// Turns the help into an error if `-h` is used as with redis-cli. A script would take the exit code of the help for a success.
+pub fn refuse_host_after_h(program: &Command, words: &[OsString], error: clap::Error) -> clap::Error {
+    fn is_verb(program: &Command, word: &str) -> bool {
+        program.get_subcommands().any(|verb| verb.get_name() == word || is_verb(verb, word))
+    }
+    let mut after_h = words.windows(2).filter(|pair| pair[0] == "-h").map(|pair| pair[1].to_string_lossy());
+    if error.kind() == ErrorKind::DisplayHelp
+        && after_h.any(|word| !word.starts_with('-') && !is_verb(program, &word))
+    {
+        let advice =
+            "-h shows the help, and takes no host. Give the address as HOST:PORT, without -h and -p.\n";
+        return clap::Error::raw(ErrorKind::UnknownArgument, advice);
+    }
+    error
 }
 
 /// Reads a host, a folder or a file. Such an argument follows ADDRESS, which may be left out, so a URL in its place means

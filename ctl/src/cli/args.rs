@@ -2,10 +2,9 @@
 
 use std::ffi::OsString;
 
-use clap::error::ErrorKind;
 use clap::{Arg, Command, CommandFactory, FromArgMatches, Parser, Subcommand};
 use redoubt_admin::cluster;
-use redoubt_admin::options::{Options, Target};
+use redoubt_admin::options::{Options, Target, refuse_host_after_h};
 
 /// Sets up, checks and changes a deployment of Redoubt, under Sentinels or as a cluster.
 #[derive(Debug, Parser)]
@@ -29,26 +28,8 @@ impl Cli {
         };
         parse(super::help::with_groups())
             .or_else(|error| parse(Cli::command().mut_subcommands(strict)).or(Err(error)))
-            .map_err(|error| match error.kind() == ErrorKind::DisplayHelp && has_host_after_h(words) {
-                true => clap::Error::raw(
-                    ErrorKind::UnknownArgument,
-                    "-h shows the help, and takes no host. Give the address as HOST:PORT, without -h and -p.\n",
-                ),
-                false => error,
-            })
+            .map_err(|error| refuse_host_after_h(&Cli::command(), words, error))
     }
-}
-
-/// Whether `-h` is used as with redis-cli. A script would take the exit code of the help for a success.
-fn has_host_after_h(words: &[OsString]) -> bool {
-    fn is_verb(program: &Command, word: &str) -> bool {
-        program.get_subcommands().any(|verb| verb.get_name() == word || is_verb(verb, word))
-    }
-    words
-        .windows(2)
-        .filter(|pair| pair[0] == "-h")
-        .map(|pair| pair[1].to_string_lossy())
-        .any(|word| !word.starts_with('-') && !is_verb(&Cli::command(), &word))
 }
 
 #[derive(Debug, Subcommand)]

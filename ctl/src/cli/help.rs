@@ -75,9 +75,9 @@ user set app on '~app:*' +@read --password-file app.password
 user copy app --from 10.0.0.1:6379
 user diff
 user delete app
-password add application --deploy
-password drop-old application --deploy
-password renew
+password add application --deploy --config redoubt-hosts
+password drop-old application --deploy --config redoubt-hosts
+password renew --config redoubt-hosts
 recover --dry-run
 report --config redoubt-hosts
 archive list
@@ -96,7 +96,7 @@ verify 10.0.9.1:6379 10.0.0.1:6379
 cluster check 10.0.0.1:6379
 cluster rebalance 10.0.0.1:6379 --cluster-use-empty-masters
 cluster fix 10.0.0.1:6379
-cluster create 10.0.0.1:6379 10.0.0.2:6379 10.0.0.3:6379
+cluster create db1:6379 db2:6379 db3:6379 db1:6380 db2:6380 db3:6380 --cluster-replicas 1
 cluster info 10.0.0.1:6379
 cluster add-node 10.0.0.4:6379 10.0.0.1:6379
 cluster del-node 10.0.0.1:6379 10.0.0.4:6379

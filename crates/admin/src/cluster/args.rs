@@ -7,7 +7,7 @@ use clap::{Args, Parser, Subcommand, value_parser};
 
 use crate::access::NO_ADDRESS;
 use crate::link::Address;
-use crate::options::{Options, no_url};
+use crate::options::{Options, no_url, refuse_host_after_h};
 use crate::{Admin, Error, Kind, Result};
 
 /// The keys that one MIGRATE carries, unless the user says otherwise.
@@ -46,8 +46,10 @@ pub(crate) fn parse(args: Vec<OsString>) -> Option<std::result::Result<Cli, clap
         _ => return None,
     };
     // The file of `redoubtctl` may have the login of another deployment, so the node takes it only from the flag.
-    let command = <Cli as clap::CommandFactory>::command().mut_arg("config", |config| config.env(None));
-    let matches = command.try_get_matches_from([name.into()].into_iter().chain(flag_each_weight(rest)));
+    let mut command = <Cli as clap::CommandFactory>::command().mut_arg("config", |config| config.env(None));
+    let matches = command
+        .try_get_matches_from_mut([name.into()].into_iter().chain(flag_each_weight(rest)))
+        .map_err(|error| refuse_host_after_h(&command, rest, error));
     Some(matches.and_then(|matches| clap::FromArgMatches::from_arg_matches(&matches)))
 }
 
@@ -391,7 +393,7 @@ pub struct Backup {
     /// Any node of the cluster
     #[arg(value_name = "HOST:PORT")]
     pub entry: Address,
-    /// Where to put the files; made if it is missing
+    /// The folder for the files. It is created if it is missing, and an earlier backup in it is replaced
     #[arg(value_parser = no_url::<PathBuf>)]
     pub directory: PathBuf,
     /// The longest time for which writes wait until every master has begun its snapshot; with 0 each shard is of its own moment
@@ -471,9 +473,11 @@ mod tests {
     #[test]
     fn directives_are_left_to_the_server_and_bad_values_are_named() {
         assert_eq!(read("redoubt-node --cluster-enabled yes"), None);
-        for (line, named) in
-            [("create a", "HOST:PORT"), ("rebalance a:1 --weight e=nan", "'nan' is not a number")]
-        {
+        for (line, named) in [
+            ("create a", "HOST:PORT"),
+            ("check -h db1", "takes no host"),
+            ("rebalance a:1 --weight e=nan", "'nan' is not a number"),
+        ] {
             assert!(read(&format!("n cluster {line}")).unwrap().unwrap_err().contains(named));
         }
     }

@@ -55,7 +55,7 @@ pub struct Arguments {
     /// Only add the keys and function libraries that the deployment lacks, and replace nothing
     #[arg(long)]
     merge: bool,
-    /// Replace ALL data with this one database of the source; --db keeps the other databases. In a cluster the keys go into database 0
+    /// Read only this database of the source. Without --merge or a filter, ALL data are still replaced; --db keeps the other databases. In a cluster the keys go into database 0
     #[arg(long, value_name = "N", conflicts_with = "databases")]
     database: Option<u32>,
     /// Where to put the backup of what is replaced [default: beside the source; for an archive, the current folder]
