@@ -60,18 +60,7 @@ impl Location {
                 Access::load(named.as_deref().or(ctl.options.config.as_deref()))?.file.map(|it| beside(&it))
             }
         };
-        match file {
-            // The installation leaves an empty file.
-            Some(file) if file.metadata().is_ok_and(|it| it.len() > 0) => Settings::load(&file),
-            None => Err(error!(
-                "No redoubtctl.conf was found, so it is not known where the archive is. Pass --config with the folder of `init`, as in \
-                 `--config redoubt-hosts`, or --archive with a file that has the lines `url` and `secret`."
-            )),
-            Some(_) => Err(error!(
-                "No archive is set up: there is no {FILE} beside redoubtctl.conf. Pass --config with the folder of \
-                 `init`, or --archive with a file that has the lines `url` and `secret`. To begin an archive, see `redoubtctl init --archive`."
-            )),
-        }
+        load_found(file)
     }
 
     /// The options with which a further command finds the same archive.
@@ -82,6 +71,22 @@ impl Location {
             .iter()
             .filter_map(|(name, path)| Some(format!(" --{name} {}", word(path.as_ref()?))))
             .collect()
+    }
+}
+
+/// Loads the settings beside `redoubtctl.conf`. Without that file, there is no path to them.
+fn load_found(file: Option<PathBuf>) -> Result<Settings> {
+    match file {
+        // The installation leaves an empty file.
+        Some(file) if file.metadata().is_ok_and(|it| it.len() > 0) => Settings::load(&file),
+        None => Err(error!(
+            "No redoubtctl.conf was found, so it is not known where the archive is. Pass --config with the folder of `init`, as in \
+                 `--config redoubt-hosts`, or --archive with a file that has the lines `url` and `secret`."
+        )),
+        Some(_) => Err(error!(
+            "No archive is set up: there is no {FILE} beside redoubtctl.conf. Pass --config with the folder of \
+                 `init`, or --archive with a file that has the lines `url` and `secret`. To begin an archive, see `redoubtctl init --archive`."
+        )),
     }
 }
 
@@ -204,5 +209,12 @@ mod tests {
         // Outside the folder of `init`, a neighbour may belong to another deployment.
         std::fs::remove_file(path.join("deployment.json")).unwrap();
         assert!(found("10.0.0.1").is_err());
+    }
+
+    #[test]
+    fn a_missing_configuration_is_not_taken_for_a_deployment_without_an_archive() {
+        let refusal = |file| load_found(file).err().unwrap().to_string();
+        assert!(refusal(None).starts_with("No redoubtctl.conf was found"));
+        assert!(refusal(Some("/dev/null".into())).starts_with("No archive is set up"));
     }
 }
