@@ -52,7 +52,9 @@ impl VirtualIp {
             });
         match (inside.first(), outside.first()) {
             (Some(other), Some(host)) => Err(format!(
-                "{host} is not in the network of --vip {address}/{prefix}, as {other} is. A virtual IP moves only within one network."
+                "{host} is not in the network of --vip {address}/{prefix}, as {other} is. A virtual IP moves only within one network. \
+                 To move an existing deployment to another network, run `redoubtctl init --change FOLDER --vip none`, replace the \
+                 hosts, and then set the new address."
             )),
             _ => Ok(()),
         }

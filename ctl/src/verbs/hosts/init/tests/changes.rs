@@ -40,3 +40,20 @@ fn no_program_gets_a_port_that_another_still_has() {
     let why = made("sentinel --http-port 9121", &["--http-port 9122"]).err().unwrap();
     assert!(why.starts_with("Port 9122 would pass"), "{why}");
 }
+
+#[test]
+fn all_hosts_are_replaced_in_another_network_once_the_virtual_ip_is_taken_away() {
+    let scratch = tempfile::tempdir().unwrap();
+    let path = scratch.path();
+    init(path, &format!("--mode sentinel --vip 10.0.0.100/24 --out @ {HOSTS}")).unwrap();
+    let replace = |host: u8| init(path, &format!("--join @ --replaces 10.0.0.{host} 10.0.1.{host}"));
+    assert!(replace(1).unwrap_err().contains("--vip none"));
+    init(path, "--change @ --vip none").unwrap();
+    (1..=3).try_for_each(replace).unwrap();
+    init(path, "--change @ --vip 10.0.1.100/24").unwrap();
+    let folder = Folder::read(path).unwrap();
+    assert!(folder.common_names().contains("10.0.1.100"));
+    for host in ["10.0.1.1", "10.0.1.2", "10.0.1.3"] {
+        assert!(folder.hosts[host][files::AGENT].contains("10.0.1.100"));
+    }
+}
