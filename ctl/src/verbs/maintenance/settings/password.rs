@@ -58,6 +58,7 @@ pub(super) enum Step {
 
 #[derive(Debug, clap::Args)]
 pub(super) struct User {
+    /// The user whose password is to change
     #[arg(value_name = "USER", default_value = DEFAULT_USER)]
     pub name: String,
     /// Change only the Sentinels' user. Without this they are included if they share a password with the nodes
