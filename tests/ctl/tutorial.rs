@@ -78,6 +78,7 @@ async fn with_redis_tools_the_manual_shows_what_a_failover_and_an_undo_print() {
     let restore = desk.run(&format!("{} --yes", log.lines().last().unwrap())).await;
     check_output("docs/backups.md", "undo", &restore.ends(0, &["Restored 3 keys"]).out);
     desk.send("GET greeting").await.ends(0, &["hello"]);
+    whole_restores_print_what_the_manual_shows(&desk).await;
 
     desk.run(desk.note("kill -9")).await.ends(0, &[]);
     let status =
@@ -89,4 +90,18 @@ async fn with_redis_tools_the_manual_shows_what_a_failover_and_an_undo_print() {
 
     desk.run(desk.note("redoubt-lab down").trim_end_matches(['`', '.'])).await.ends(0, &[]);
     lab.wait().await.unwrap();
+}
+
+/// Restores the three keys from the archive's newest state, and from a backup.
+async fn whole_restores_print_what_the_manual_shows(desk: &Desk) {
+    let list = desk.until("redoubtctl archive list", &["# 3 keys"]).await;
+    check_output("docs/backups.md", "list", &list);
+    let (offered, _) = list.lines().find_map(|line| line.split_once("# 3 keys")).unwrap();
+    desk.run("redoubtctl backup backups").await.ends(0, &[]);
+    for (name, command) in [("restore a time", offered), ("restore a backup", "redoubtctl restore backups")] {
+        desk.send("DEL greeting").await.ends(0, &["1"]);
+        let restore = desk.run(&format!("{command} --yes")).await;
+        check_output("docs/backups.md", name, &restore.ends(0, &["Restored 3 keys"]).out);
+        desk.send("GET greeting").await.ends(0, &["hello"]);
+    }
 }

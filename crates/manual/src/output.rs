@@ -37,7 +37,7 @@ fn without_scratch(text: &str) -> String {
     const SCRATCH: &str = "/tmp/lab-";
     let shorten = |word: &str| match word.split_once(SCRATCH).zip(word.split_once('/')) {
         Some(((_, rest), (before, _))) => {
-            format!("{before}/tmp/{}", rest.split_once('/').map_or("", |it| it.1))
+            format!("{before}/tmp{}", rest.trim_start_matches(|letter: char| letter.is_ascii_alphanumeric()))
         }
         None => word.to_owned(),
     };
@@ -72,6 +72,7 @@ mod tests {
             without_scratch("cat x=/src/target/tmp/lab-1a/up/file /etc\n"),
             "cat x=/tmp/up/file /etc\n"
         );
+        assert_eq!(without_scratch("into /src/target/tmp/lab-1a.\nNext"), "into /tmp.\nNext");
     }
 
     #[test]
