@@ -105,7 +105,8 @@ cluster call 10.0.0.1:6379 DBSIZE
 cluster set-timeout 10.0.0.1:6379 5000
 cluster import 10.0.0.1:6379 --cluster-from 10.0.9.1:6379 --cluster-copy
 cluster backup 10.0.0.1:6379 /backups/monday
-cluster restore 10.0.0.1:6379 /backups/monday";
+cluster restore 10.0.0.1:6379 /backups/monday
+cluster simulate 10 100";
 /// The most examples of a verb whose subcommands show their own.
 const EXAMPLES_OF_A_GROUP: usize = 3;
 
