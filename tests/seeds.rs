@@ -330,3 +330,9 @@ fn a_former_masters_pop_that_a_recovery_keeps_may_lack_the_writes_that_it_gives_
     let outcome = run(Plan::draw(8912, Scenario::Sites), Scenario::Sites, Trace::default());
     assert!(outcome.violation.is_none(), "{:?}", outcome.violation);
 }
+
+#[test]
+fn a_master_that_stood_still_may_acknowledge_a_write_that_a_power_cut_has_taken_from_all_replicas() {
+    let outcome = run(Plan::draw(12721, Scenario::Sites), Scenario::Sites, Trace::default());
+    assert!(outcome.violation.is_none(), "{:?}", outcome.violation);
+}

@@ -103,7 +103,8 @@
 //!
 //! # When the promise is given up
 //!
-//! In three cases the next record has one copy, which need not be of the set before. The promise begins anew with that record.
+//! In three cases the next record has one copy, which need not be of the set before. The promise begins anew with that record,
+//! for the commands that run from then on.
 //!
 //! - A person orders `ACCEPT-LOSS`. The fullest copy in reach goes on ([`Holding`]).
 //! - A person restores a backup on the record's master.

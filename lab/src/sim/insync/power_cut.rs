@@ -4,6 +4,8 @@
 //! only if every node of a record that may be the newest still has its file, and none of those files has more of the
 //! history that clients know.
 
+use std::collections::BTreeSet;
+
 use redoubt_sentinel::core::insync::Record;
 
 use super::{Disk, Promise};
@@ -58,20 +60,33 @@ impl World {
             return;
         };
         let kept = self.known_part(chosen);
-        let justifies = |base: &Record| {
-            self.files_of(base).is_some_and(|nodes| nodes.into_iter().all(|n| self.known_part(n) <= kept))
-        };
-        if bases.into_iter().any(justifies) {
+        let justifies = |set: &Vec<usize>| set.iter().all(|n| self.known_part(*n) <= kept);
+        if let Some(set) = bases.into_iter().filter_map(|base| self.files_of(base)).find(justifies) {
             // The history ends with a write, as replies tell it. A file need not keep the beats after that.
             let last_write = self.promise.history[..kept].iter().rposition(|entry| entry.beat.is_none());
             self.promise.history.truncate(last_write.map_or(0, |at| at + 1));
             self.stores[chosen].held.iter_mut().for_each(|(_, reply)| reply.excuse_lost_writes());
             self.excuse_pops();
+            self.give_up_late_replies(&set, chosen);
             // The power cut may have taken the bytes that a set held in the place of a pop, which then returns.
             self.promise.given_up.retain(|pop| self.stores[chosen].log.iter().all(|entry| entry.id != *pop));
         } else {
             let text = format!("{} goes on, and another file may have more", self.node_name(chosen));
             self.violated(Rule::Fullest, text);
+        }
+    }
+
+    /// Gives up the replies that wait for a write which the whole `set` has received, and which the `chosen` node lacks. A former
+    /// master that stood still may yet find the acknowledgements, and its reply might as well have been sent before the power cut.
+    fn give_up_late_replies(&mut self, set: &[usize], chosen: usize) {
+        let ids = |n: usize| BTreeSet::from_iter(self.stores[n].log.iter().map(|entry| entry.id));
+        let received = |n: &usize| &ids(*n) | self.promise.unsynced.get(n).unwrap_or(&BTreeSet::new());
+        let lost =
+            &set.iter().map(received).reduce(|one, other| &one & &other).unwrap_or_default() - &ids(chosen);
+        for store in &mut self.stores {
+            for (_, reply) in &mut store.held {
+                reply.give_up_if(&store.log, |entry| lost.contains(&entry.id));
+            }
         }
     }
 }

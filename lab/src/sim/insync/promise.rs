@@ -52,6 +52,8 @@ pub struct Promise {
     /// The ids of the last writes that replies have told of, also after the guarantee was waived. Each has the earliest epoch
     /// of a node that told of it.
     told_of: BTreeMap<u64, u64>,
+    /// The ids of the entries that each node's file has lacked at a start, although the node had received them.
+    pub(super) unsynced: BTreeMap<usize, BTreeSet<u64>>,
     /// The epoch of the last record that a master was told.
     pub(super) told_epoch: u64,
     pub(super) records: BTreeMap<u64, Record>,
@@ -70,6 +72,8 @@ pub(super) struct Reply {
     saw: usize,
     /// Whether the node's log lacked a write that a client already knew of when the command ran.
     is_behind: bool,
+    /// Whether a recovery has given up the last write that the command saw, while the reply was on its way.
+    is_given_up: bool,
 }
 
 impl Reply {
@@ -83,9 +87,14 @@ impl Reply {
         self.is_behind = false;
     }
 
+    /// Notes that a recovery has given up some entries of the `log` from which this reply was made.
+    pub(super) fn give_up_if(&mut self, log: &[Entry], is_lost: impl Fn(&Entry) -> bool) {
+        self.is_given_up |= !self.is_behind && log[..self.saw].last().is_some_and(is_lost);
+    }
+
     /// A reply that promises only the first `saw` entries of the log.
     pub(super) fn vouching_for(saw: usize, is_write: bool) -> Reply {
-        Reply { is_write, saw, is_behind: false }
+        Reply { is_write, saw, is_behind: false, is_given_up: false }
     }
 }
 
@@ -115,7 +124,7 @@ impl Promise {
     }
 
     pub(super) fn reply_from(&self, log: &[Entry], saw: usize, is_write: bool) -> Reply {
-        Reply { is_write, saw, is_behind: !begins_with(log, &self.history) }
+        Reply { is_write, saw, is_behind: !begins_with(log, &self.history), is_given_up: false }
     }
 
     /// Forgets all records, and ends the guarantee of no lost writes.
@@ -165,6 +174,9 @@ impl World {
         }
         if promise.is_waived {
             return promise.history.clear();
+        }
+        if reply.is_given_up {
+            return;
         }
         if begins_with(saw, &promise.history) {
             let news = &saw[promise.history.len()..];

@@ -153,6 +153,8 @@ impl World {
         store.has_lied = matches!(disk, Disk::Lying(1..)) || (store.has_lied && store.rests_on_disk());
         store.false_claim = (disk == Disk::Moved && !start.ends_claim).then_some(former);
         store.file.claim = if start.ends_claim { None } else { left.claim };
+        let unsynced = store.log.iter().skip(length).map(|entry| entry.id);
+        self.promise.unsynced.entry(n).or_default().extend(unsynced);
         store.log.truncate(length);
         store.synced = length;
         store.young.clear();
