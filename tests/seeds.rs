@@ -46,6 +46,12 @@ fn sound(scenario: Scenario, part: u64, runs: Runs, failovers_per_run: u64) -> S
     sum
 }
 
+/// Replays one seed.
+fn breaks_no_rule(scenario: Scenario, seed: u64) {
+    let outcome = run(Plan::draw(seed, scenario), scenario, Trace::default());
+    assert!(outcome.violation.is_none(), "{seed}: {:?}", outcome.violation);
+}
+
 fn storms(part: u64) {
     let sum = sound(Scenario::Storm, part, STORMS, 8);
     assert_eq!(sum.by_original, 0, "there is no other Sentinel in these");
@@ -101,32 +107,27 @@ fn wrong_verdicts_on_hosts_cost_neither_a_write_nor_the_service() {
 
 #[test]
 fn a_read_that_waits_through_a_recovery_may_lack_the_writes_that_it_gives_up() {
-    let outcome = run(Plan::draw(392, Scenario::SilentHosts), Scenario::SilentHosts, Trace::default());
-    assert!(outcome.violation.is_none(), "{:?}", outcome.violation);
+    breaks_no_rule(Scenario::SilentHosts, 392);
 }
 
 #[test]
 fn a_record_that_was_lost_with_its_only_file_does_not_keep_an_operator_from_accepting_a_loss() {
-    let outcome = run(Plan::draw(16598, Scenario::SilentHosts), Scenario::SilentHosts, Trace::default());
-    assert!(outcome.violation.is_none(), "{:?}", outcome.violation);
+    breaks_no_rule(Scenario::SilentHosts, 16598);
 }
 
 #[test]
 fn a_set_need_not_keep_a_replica_in_another_zone_that_always_lags() {
-    let outcome = run(Plan::draw(6345, Scenario::SilentHosts), Scenario::SilentHosts, Trace::default());
-    assert!(outcome.violation.is_none(), "{:?}", outcome.violation);
+    breaks_no_rule(Scenario::SilentHosts, 6345);
 }
 
 #[test]
 fn a_set_that_lists_a_rebooted_replica_twice_recovers_from_a_power_cut() {
-    let outcome = run(Plan::draw(3496, Scenario::SilentHosts), Scenario::SilentHosts, Trace::default());
-    assert!(outcome.violation.is_none(), "{:?}", outcome.violation);
+    breaks_no_rule(Scenario::SilentHosts, 3496);
 }
 
 #[test]
 fn a_lone_master_need_not_keep_the_beats_that_a_recovery_has_left_after_the_last_write() {
-    let outcome = run(Plan::draw(2122, Scenario::SilentHosts), Scenario::SilentHosts, Trace::default());
-    assert!(outcome.violation.is_none(), "{:?}", outcome.violation);
+    breaks_no_rule(Scenario::SilentHosts, 2122);
 }
 
 #[test]
@@ -313,26 +314,22 @@ fn a_serving_site_that_depends_on_the_standby_is_found() {
 
 #[test]
 fn a_site_that_hears_only_the_epoch_of_a_takeover_does_not_outbid_it() {
-    let outcome = run(Plan::draw(94, Scenario::Sites), Scenario::Sites, Trace::default());
-    assert!(outcome.violation.is_none(), "{:?}", outcome.violation);
+    breaks_no_rule(Scenario::Sites, 94);
 }
 
 #[test]
 fn a_power_cut_in_the_middle_of_a_switch_needs_no_person() {
     for seed in [1080, 1096] {
-        let outcome = run(Plan::draw(seed, Scenario::Sites), Scenario::Sites, Trace::default());
-        assert!(outcome.violation.is_none(), "{seed}: {:?}", outcome.violation);
+        breaks_no_rule(Scenario::Sites, seed);
     }
 }
 
 #[test]
 fn a_former_masters_pop_that_a_recovery_keeps_may_lack_the_writes_that_it_gives_up() {
-    let outcome = run(Plan::draw(8912, Scenario::Sites), Scenario::Sites, Trace::default());
-    assert!(outcome.violation.is_none(), "{:?}", outcome.violation);
+    breaks_no_rule(Scenario::Sites, 8912);
 }
 
 #[test]
 fn a_master_that_stood_still_may_acknowledge_a_write_that_a_power_cut_has_taken_from_all_replicas() {
-    let outcome = run(Plan::draw(12721, Scenario::Sites), Scenario::Sites, Trace::default());
-    assert!(outcome.violation.is_none(), "{:?}", outcome.violation);
+    breaks_no_rule(Scenario::Sites, 12721);
 }

@@ -1,4 +1,4 @@
-//! What `init` tells the operator.
+//! Tests of the report that `init` prints after it has written or changed a folder.
 
 use redoubt_lab::scratch::Scratch;
 

@@ -81,11 +81,11 @@ fn load_found(file: Option<PathBuf>) -> Result<Settings> {
         Some(file) if file.metadata().is_ok_and(|it| it.len() > 0) => Settings::load(&file),
         None => Err(error!(
             "No redoubtctl.conf was found, so it is not known where the archive is. Pass --config with the folder of `init`, as in \
-                 `--config redoubt-hosts`, or --archive with a file that has the lines `url` and `secret`."
+             `--config redoubt-hosts`, or --archive with a file that has the lines `url` and `secret`."
         )),
         Some(_) => Err(error!(
             "No archive is set up: there is no {FILE} beside redoubtctl.conf. Pass --config with the folder of \
-                 `init`, or --archive with a file that has the lines `url` and `secret`. To begin an archive, see `redoubtctl init --archive`."
+             `init`, or --archive with a file that has the lines `url` and `secret`. To begin an archive, see `redoubtctl init --archive`."
         )),
     }
 }
