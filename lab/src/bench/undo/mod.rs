@@ -23,6 +23,7 @@ use super::table::{Table, figure};
 use crate::compare::System;
 use crate::compare::scenario::Scenario;
 use crate::error::{LabError, Result};
+use crate::report::figures::number;
 
 /// The archive ends this long ago, so that `archive log` waits for no further writes.
 const END_AGE_SECS: u64 = 10;
@@ -66,7 +67,10 @@ pub async fn run(options: Options) -> Result<Vec<[Cost; 2]>> {
 pub fn table(rounds: &[[Cost; 2]]) -> Table {
     let mut table = Table::new(&["undo with the archive of", "a day", "a year", "ratio"]);
     let mut row = |name: &str, digits, of: fn(&Cost) -> f64| {
-        let [day, year] = [0, 1].map(|at| figure(median(rounds.iter().map(|round| of(&round[at]))), digits));
+        let [day, year] = [0, 1].map(|at| match median(rounds.iter().map(|round| of(&round[at]))) {
+            Some(count) if digits == 0 => number(count.round()),
+            value => figure(value, digits),
+        });
         let ratio = median(rounds.iter().map(|[day, year]| of(year) / of(day)));
         table.row(vec![name.into(), day, year, figure(ratio, 2)]);
     };
