@@ -57,6 +57,20 @@ fn with_netns_and_nftables_lost_large_packets_stop_writes() {
     stops_writes("lose-large-packets");
 }
 
+/// The fault outlasts the load, so only a failover can bring the master's keys back in time.
+#[test]
+fn with_netns_and_nftables_a_master_of_a_cluster_that_loses_large_packets_is_replaced() {
+    let (_scratch, [round]) = rounds(&format!(
+        "{CALM}modes: cluster
+init: true
+down-after-ms: 1500
+duration-ms: 9000
+faults: {{do: lose-large-packets, target: master, at-ms: 1000, for-ms: 8000}}"
+    ));
+    assert!(round.failovers() > 0 && round.outage.to_ms < round.faults[0].to_ms, "{:?}", round.outage);
+    assert_eq!((round.findings.lost, round.not_recovered), (0, None));
+}
+
 #[test]
 fn with_netns_and_nftables_paused_hosts_stop_writes() {
     stops_writes("pause-host");

@@ -3,11 +3,16 @@
 //!
 //! This is only a matter of bytes, and the receiver's state machine gets whole messages. A connection carries light
 //! messages once a message on it has shown that the other node reads them.
+//!
+//! A network that loses only large packets stalls a master's replication stream, and lets light messages pass. The master
+//! would serve nobody, and still look well. So it sends whole messages while it wishes for another in-sync set. Behind such a
+//! network its connections then fall silent, and it is replaced after the node timeout.
 
 use std::sync::Arc;
 
 use redoubt_wire::slot_set::SlotSet;
 
+use crate::Cluster;
 use crate::codec::{self, LIGHT_SIGNATURE, SLOT_TABLE};
 use crate::message::Message;
 
@@ -16,14 +21,23 @@ use crate::message::Message;
 pub struct Frame {
     bytes: Vec<u8>,
     slots: Arc<SlotSet>,
+    may_be_light: bool,
+}
+
+impl Cluster {
+    /// Encodes a message that this node has just put out.
+    pub fn frame(&self, message: &Message) -> Frame {
+        let has_wish = self.insync.summary.as_ref().is_some_and(|summary| summary.wish.is_some());
+        Frame { may_be_light: !has_wish, ..Frame::new(message) }
+    }
 }
 
 impl Frame {
     /// Encodes a message.
-    pub fn new(message: &Message) -> Frame {
+    pub(crate) fn new(message: &Message) -> Frame {
         let mut bytes = Vec::new();
         codec::encode(message, &mut bytes);
-        Frame { bytes, slots: message.header.slots.clone() }
+        Frame { bytes, slots: message.header.slots.clone(), may_be_light: true }
     }
 
     /// The length of the whole message.
@@ -47,7 +61,7 @@ impl Sender {
     /// The bytes to send for the connection's next message, in pieces of which some may be empty.
     pub fn pieces<'a>(&mut self, frame: &'a Frame, peer_reads_light: bool) -> [&'a [u8]; 3] {
         let last = self.last_slots.replace(frame.slots.clone());
-        if peer_reads_light && last.as_ref() == Some(&frame.slots) {
+        if frame.may_be_light && peer_reads_light && last.as_ref() == Some(&frame.slots) {
             let bytes = &frame.bytes;
             [LIGHT_SIGNATURE, &bytes[LIGHT_SIGNATURE.len()..SLOT_TABLE.start], &bytes[SLOT_TABLE.end..]]
         } else {

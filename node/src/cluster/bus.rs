@@ -319,7 +319,7 @@ impl ClusterBus {
                 Output::Send { conn, message } => {
                     last.take_if(|(encoded, _)| !Arc::ptr_eq(encoded, &message));
                     let (_, frame) = last.get_or_insert_with(|| {
-                        let frame = Arc::new(Frame::new(&message));
+                        let frame = Arc::new(state.machine.frame(&message));
                         (message, frame)
                     });
                     state.send(now, conn, frame.clone());
