@@ -57,7 +57,7 @@ fn with_netns_and_nftables_lost_large_packets_stop_writes() {
     stops_writes("lose-large-packets");
 }
 
-/// The fault outlasts the load, so only a failover can bring the master's keys back in time.
+/// The outage has to end before the fault does, which takes a failover.
 #[test]
 fn with_netns_and_nftables_a_master_of_a_cluster_that_loses_large_packets_is_replaced() {
     let (_scratch, [round]) = rounds(&format!(

@@ -4,9 +4,10 @@
 //! This is only a matter of bytes, and the receiver's state machine gets whole messages. A connection carries light
 //! messages once a message on it has shown that the other node reads them.
 //!
-//! A network that loses only large packets stalls a master's replication stream, and lets light messages pass. The master
-//! would serve nobody, and still look well. So it sends whole messages while it wishes for another in-sync set. Behind such a
-//! network its connections then fall silent, and it is replaced after the node timeout.
+//! A network that loses only large packets lets light messages pass. A master behind it would look well, although its
+//! replication has stalled, or it has missed a failover and takes the cluster for down. So a node sends whole messages while
+//! it wishes for another in-sync set, or its cluster is down. Behind such a network its connections then fall silent, and it
+//! is replaced after the node timeout. FAIL is always whole, since a node there also takes healthy nodes for silent.
 
 use std::sync::Arc;
 
@@ -14,7 +15,7 @@ use redoubt_wire::slot_set::SlotSet;
 
 use crate::Cluster;
 use crate::codec::{self, LIGHT_SIGNATURE, SLOT_TABLE};
-use crate::message::Message;
+use crate::message::{Body, Message};
 
 /// An encoded message, which any number of connections can send.
 #[derive(Debug)]
@@ -28,7 +29,9 @@ impl Cluster {
     /// Encodes a message that this node has just put out.
     pub fn frame(&self, message: &Message) -> Frame {
         let has_wish = self.insync.summary.as_ref().is_some_and(|summary| summary.wish.is_some());
-        Frame { may_be_light: !has_wish, ..Frame::new(message) }
+        let mut frame = Frame::new(message);
+        frame.may_be_light &= !has_wish;
+        frame
     }
 }
 
@@ -37,7 +40,8 @@ impl Frame {
     pub(crate) fn new(message: &Message) -> Frame {
         let mut bytes = Vec::new();
         codec::encode(message, &mut bytes);
-        Frame { bytes, slots: message.header.slots.clone(), may_be_light: true }
+        let may_be_light = message.header.state_ok && !matches!(message.body, Body::Fail(_));
+        Frame { bytes, slots: message.header.slots.clone(), may_be_light }
     }
 
     /// The length of the whole message.
@@ -98,6 +102,19 @@ mod tests {
             assert_eq!(frame_len(&bytes, usize::MAX), Ok(Some(bytes.len())));
             assert_eq!(decode_after(&bytes, &mut last_slots), Ok(message));
         }
+    }
+
+    #[test]
+    fn a_verdict_and_the_messages_of_a_node_whose_cluster_is_down_stay_whole() {
+        let [usual, mut verdict, mut while_down] = [(); 3].map(|()| publish(0..9));
+        verdict.body = Body::Fail(usual.header.sender);
+        while_down.header.state_ok = false;
+        let mut sender = Sender::default();
+        let are_whole = [&usual, &verdict, &while_down, &usual].map(|message| {
+            let frame = Frame::new(message);
+            sender.pieces(&frame, true).concat().len() == frame.size()
+        });
+        assert_eq!(are_whole, [true, true, true, false]);
     }
 
     #[test]
