@@ -6,8 +6,9 @@
 //!
 //! A network that loses only large packets lets light messages pass. A master behind it would look well, although its
 //! replication has stalled, or it has missed a failover and takes the cluster for down. So a node sends whole messages while
-//! it wishes for another in-sync set, or its cluster is down. Behind such a network its connections then fall silent, and it
-//! is replaced after the node timeout. FAIL is always whole, since a node there also takes healthy nodes for silent.
+//! it wishes for another in-sync set, or its cluster is down. Behind such a network its connections then fall silent, so that
+//! a replica can take over after the node timeout. FAIL is always whole, since a node there also takes healthy nodes for
+//! silent. The price is that a whole message also blocks a healthy node's connection to such a host, as it does in Redis.
 
 use std::sync::Arc;
 
