@@ -106,6 +106,11 @@ fn wrong_verdicts_on_hosts_cost_neither_a_write_nor_the_service() {
 }
 
 #[test]
+fn a_replica_that_was_stopped_may_obey_an_order_from_before_it_showed_its_hold() {
+    breaks_no_rule(Scenario::Storm, 246);
+}
+
+#[test]
 fn a_read_that_waits_through_a_recovery_may_lack_the_writes_that_it_gives_up() {
     breaks_no_rule(Scenario::SilentHosts, 392);
 }

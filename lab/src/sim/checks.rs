@@ -99,6 +99,9 @@ struct Seen {
     /// The replicas that have shown the Sentinel that they hold back against the current master, and when they last
     /// did.
     holders: BTreeMap<usize, Us>,
+    /// What `holders` said of each node when the Sentinel last sent it `SLAVEOF`. A node that was stopped may show its hold
+    /// just before it reads an old order.
+    holders_when_ordered: BTreeMap<usize, Option<Us>>,
     /// The peers whose last answer was that the master is down, and when that answer arrived.
     says_down: BTreeMap<usize, Us>,
     /// The configuration epoch and the master node that the Sentinel last reported.
@@ -205,6 +208,11 @@ impl World {
             self.critical = Some((s, n));
             self.promise.order = Order::parse(&String::from_utf8_lossy(order)).map(|order| (s, n, order));
         }
+        if commands.iter().any(|command| command.first().is_some_and(|word| word == b"SLAVEOF")) {
+            let n = to - self.sentinels.len();
+            let seen = &mut self.checks.seen[s][self.nodes[n].group];
+            seen.holders_when_ordered.insert(n, seen.holders.get(&n).copied());
+        }
         match commands {
             [command, ..] if command.first().is_some_and(|w| w == b"PUBLISH") => {
                 if let [_, channel, text] = command.as_slice()
@@ -298,9 +306,10 @@ impl World {
         self.checks.seen[s][self.nodes[n].group].holders.insert(n, self.now);
     }
 
-    /// Whether a node has shown a Sentinel that it holds back, at or after `since`.
+    /// Whether a node has shown a Sentinel that it holds back, at or after `since`, and before the Sentinel's last order.
     pub(super) fn was_shown_hold(&self, s: usize, n: usize, since: Us) -> bool {
-        self.checks.seen[s][self.nodes[n].group].holders.get(&n).is_some_and(|at| *at >= since)
+        let shown = &self.checks.seen[s][self.nodes[n].group].holders_when_ordered;
+        shown.get(&n).is_some_and(|at| *at >= Some(since))
     }
 
     /// Records that a node refuses to change its role, so a promotion that was ordered will not happen.

@@ -11,7 +11,7 @@
 //!   the master died, has lost its own files, or was restarted as a master.
 //! - `repl-hold-timeout` has passed, or Sentinels have waited for the replica before they confirmed the master.
 //! - A person has declared a restore, or Sentinels have promoted that master or another.
-//! - The order to follow comes from a redis-sentinel, or from a Sentinel that has never seen the replica hold back.
+//! - The order to follow comes from a redis-sentinel, or a Sentinel sent it before it saw the replica hold back.
 
 use rand::Rng;
 use redoubt_insync::replace::{Bond, Master, Overlap, Own, Tenure, Verdict, decide};
