@@ -66,7 +66,9 @@ impl Cluster {
         self.suspects.retain(|key| members.get(*key).is_some_and(|node| node.health == Health::Suspected));
         let suspected = self.suspects.iter().map(|key| (*key, &members[*key]));
         let suspected = suspected.filter(|(key, node)| is_known(node) && Some(*key) != to);
-        others.chain(suspected).map(|(_, node)| self.gossip_about(node)).collect()
+        let mut gossip = Vec::with_capacity(wanted + self.suspects.len());
+        gossip.extend(others.chain(suspected).map(|(_, node)| self.gossip_about(node)));
+        gossip
     }
 
     fn gossip_about(&self, node: &Node) -> Gossip {
