@@ -162,7 +162,19 @@ impl Cluster {
             *held = true;
             self.offset = offset;
             self.tell_successor();
+            // The other nodes will hear of the successor before they hear that we follow it.
+            self.members[self.me].paused_at = Some(self.now.ms);
+            self.announce();
         }
+    }
+
+    /// Whether the node has just handed its slots over to a replica, and its process still runs. It then has the data,
+    /// although it reports offset 0 until its successor has accepted it, and its new role may not be known here yet.
+    pub(super) fn has_just_handed_over(&self, key: Key) -> bool {
+        let node = &self.members[key];
+        let Some(at) = node.paused_at.filter(|_| node.slot_count == 0) else { return false };
+        let still_runs = key == self.me || node.link.is_some_and(|link| link.up && link.since <= at);
+        still_runs && self.now.ms < at + self.config.node_timeout_ms
     }
 
     fn tell_successor(&mut self) {
@@ -174,8 +186,9 @@ impl Cluster {
         }
     }
 
-    /// Handles the offset at which our master has paused its stream.
+    /// Handles the offset at which a master has paused its stream.
     pub(super) fn master_paused(&mut self, from: Key, offset: u64) {
+        self.members[from].paused_at = Some(self.now.ms);
         if let HandOver::Taking { master_offset: known @ None, .. } = &mut self.hand_over
             && self.members[self.me].master() == Some(from)
         {

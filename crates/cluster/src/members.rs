@@ -110,6 +110,8 @@ pub(super) struct Node {
     pub heard_at: Ms,
     pub offset: u64,
     pub offset_at: Ms,
+    /// When this master last said that it has paused its writes for a replica that takes over.
+    pub paused_at: Option<Ms>,
     /// The replica of this master that last got our vote, and when.
     pub voted: Option<(Key, Ms)>,
     /// The time since which this master has had slots but no working replica.
@@ -183,6 +185,7 @@ impl Node {
             heard_at: now,
             offset: 0,
             offset_at: 0,
+            paused_at: None,
             voted: None,
             orphaned_since: None,
             reports: Vec::new(),

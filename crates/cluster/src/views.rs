@@ -74,13 +74,6 @@ impl Cluster {
         line.describe(Reader::Client { tls }, out);
     }
 
-    /// A master's replicas in the order of their ids, which is the same on every node: clients compare the answers.
-    fn replicas_in_order(&self, master: Key) -> Vec<(Key, &Node)> {
-        let mut replicas: Vec<_> = self.members.replicas_of(master).collect();
-        replicas.sort_unstable_by_key(|(_, node)| node.id);
-        replicas
-    }
-
     /// CLUSTER REPLICAS: the lines of a master's replicas, or the error to reply with.
     pub fn describe_replicas(&self, master: &NodeId, tls: bool) -> Result<Vec<String>, String> {
         let key = self.members.find(master).ok_or_else(|| format!("Unknown node {master}"))?;
@@ -92,7 +85,7 @@ impl Cluster {
             self.describe_node(key, tls, &mut line);
             line
         };
-        Ok(self.replicas_in_order(key).into_iter().map(describe).collect())
+        Ok(in_order(self.members.replicas_of(key)).into_iter().map(describe).collect())
     }
 
     /// CLUSTER COUNT-FAILURE-REPORTS: the number of failure reports about a node, or the error to reply with.
@@ -140,8 +133,7 @@ impl Cluster {
         ranges.sort_unstable();
         reply.array(ranges.len());
         for (first, last, owner) in ranges {
-            let working = |(key, node): &(Key, &Node)| !node.has_failed() && self.offset_of(*key) > 0;
-            let replicas: Vec<_> = self.replicas_in_order(owner).into_iter().filter(working).collect();
+            let replicas = self.working_replicas(owner);
             reply.array(3 + replicas.len());
             reply.integer(first.into());
             reply.integer(last.into());
@@ -150,6 +142,19 @@ impl Cluster {
                 self.reply_node(replica, audience, reply);
             }
         }
+    }
+
+    /// The replicas that CLUSTER SLOTS lists for a master.
+    ///
+    /// They include its predecessor from the moment of a switchover, since clients read the slot map just then, and keep
+    /// it. With a map in which a master has no replica, phpredis crashes at the next failover.
+    fn working_replicas(&self, master: Key) -> Vec<(Key, &Node)> {
+        let works = |(key, node): &(Key, &Node)| {
+            let follows = node.master() == Some(master) && self.offset_of(*key) > 0;
+            let will_follow = self.has_just_handed_over(*key) && node.shard == self.members[master].shard;
+            !node.has_failed() && (follows || will_follow)
+        };
+        in_order(self.members.iter().filter(works))
     }
 
     /// Writes a node's endpoint into the reply: the preferred form first, then the others.
@@ -208,7 +213,7 @@ impl Cluster {
         let offset = self.offset_of(key);
         let health = match () {
             () if node.has_failed() => "fail",
-            () if node.is_replica() && offset == 0 => "loading",
+            () if node.is_replica() && offset == 0 && !self.has_just_handed_over(key) => "loading",
             () => "online",
         };
         let ports = [("port", node.tcp_port), ("tls-port", node.tls_port)];
@@ -266,4 +271,11 @@ impl Cluster {
     fn offset_of(&self, key: Key) -> u64 {
         if key == self.me { self.offset } else { self.members[key].offset }
     }
+}
+
+/// Puts nodes in the order of their ids, which is the same on every node: clients compare the answers.
+fn in_order<'a>(nodes: impl Iterator<Item = (Key, &'a Node)>) -> Vec<(Key, &'a Node)> {
+    let mut nodes = Vec::from_iter(nodes);
+    nodes.sort_unstable_by_key(|(_, node)| node.id);
+    nodes
 }

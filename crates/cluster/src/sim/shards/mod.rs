@@ -6,7 +6,8 @@
 //! `faults` adds to the usual faults, `power` has power cuts, `disks` damaged files, `alone` masters
 //! without a replica, and `given_up` hosts that return after a
 //! recovery. `service` checks that writes resume under faults that last, and `operator` changes the cluster and repairs what
-//! only a person may. `sites` has runs with a standby site, `sparse` stories of sparse pings, and `size` clusters of up to a thousand nodes.
+//! only a person may. `sites` has runs with a standby site, `sparse` stories of sparse pings, `slot_maps` what clients
+//! are told during a failover, and `size` clusters of up to a thousand nodes.
 //!
 //! ```text
 //! REDOUBT_SHARDS_SEED=17 cargo test -p redoubt-cluster shards::tests::faults -- --nocapture
@@ -31,6 +32,7 @@ mod service;
 mod silent_hosts;
 mod sites;
 mod size;
+mod slot_maps;
 mod sparse;
 mod start;
 mod store;
