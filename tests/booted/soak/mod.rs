@@ -47,6 +47,9 @@ async fn soak(mode: &str) {
     let seed = count("REDOUBT_SOAK_SEED", 1, rand::random());
     println!("REDOUBT_SOAK_SEED={seed}");
     let mut site = Site::after_make_deb(3).await;
+    // A crash on the operator's machine shows that one on a host would be seen.
+    site.desk("systemd-run -q sh -c 'kill -SEGV $$$$'").await;
+    site.terminals[3].repeat(&format!("({CRASHES}) | grep SEGV")).await;
     pack_release(&site.scratch, "released");
     site.desk(&format!(
         "dpkg -i target/debian/old/redoubtctl_*.deb
