@@ -9,9 +9,14 @@ use super::model::{Addr, Cause, Instance, Master};
 use super::timers::Ms;
 use super::{Core, Output};
 
-/// The times of our last attempt at a failover.
+/// The times of the last attempt at a failover for which we were elected.
+///
+/// A leader whom a rival has interrupted stands again, only to complete what it has begun. So these times are kept until
+/// we are elected anew.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Course {
+    /// The beginning of a later attempt, for which we have not been elected.
+    stands_since: Option<Ms>,
     stood_at: Option<Ms>,
     elected_at: Option<Ms>,
     /// When the successor was found to have all writes of the paused master.
@@ -20,10 +25,13 @@ pub struct Course {
 
 impl Course {
     pub(super) fn stood(&mut self, now: Ms) {
-        *self = Course { stood_at: Some(now), ..Course::default() };
+        self.stands_since = Some(now);
     }
 
     pub(super) fn elected(&mut self, now: Ms) {
+        if let stood_at @ Some(_) = self.stands_since {
+            *self = Course { stood_at, ..Course::default() };
+        }
         self.elected_at = Some(now);
     }
 
@@ -81,7 +89,7 @@ impl Core {
 
     fn phases(&self, m: usize, cause: Cause, now: Ms) -> Vec<Phase> {
         let master = &self.masters[m];
-        let Course { stood_at: Some(stood_at), elected_at: Some(elected_at), caught_up_at } =
+        let Course { stood_at: Some(stood_at), elected_at: Some(elected_at), caught_up_at, .. } =
             master.candidacy.course
         else {
             return Vec::new();
@@ -121,5 +129,23 @@ impl Master {
     fn instance_at(&self, addr: &Addr) -> Option<&Instance> {
         let replicas = self.replicas.values().map(|replica| &replica.me);
         std::iter::once(&self.me).chain(replicas).find(|instance| instance.addr.same(addr))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Course;
+
+    #[test]
+    fn a_leader_that_stands_again_keeps_its_times_until_it_is_elected_anew() {
+        let times = |course: Course| [course.stood_at, course.elected_at, course.caught_up_at];
+        let mut course = Course::default();
+        course.stood(1);
+        course.elected(2);
+        course.caught_up(3);
+        course.stood(4);
+        assert_eq!(times(course), [Some(1), Some(2), Some(3)]);
+        course.elected(5);
+        assert_eq!(times(course), [Some(4), Some(5), None]);
     }
 }

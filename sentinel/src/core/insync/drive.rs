@@ -149,8 +149,8 @@ impl Core {
                 Action::Gather(plan) => self.gather_members(m, &plan, now),
                 Action::Stood => self.masters[m].candidacy.course.stood(now),
                 Action::Elected(node) => {
-                    let Some((_, target)) = self.sole_user(node) else { continue };
                     self.masters[m].candidacy.course.elected(now);
+                    let Some((_, target)) = self.sole_user(node) else { continue };
                     self.event(Level::Warning, "+elected-leader", m, &Target::Master, "");
                     if self.crash_after_election {
                         self.crash();
