@@ -162,7 +162,7 @@ impl Cluster {
             *held = true;
             self.offset = offset;
             self.tell_successor();
-            // The other nodes will hear of the successor before they hear that we follow it.
+            // All nodes note the pause, so that CLUSTER SLOTS keeps listing us once the successor has our slots.
             self.members[self.me].paused_at = Some(self.now.ms);
             self.announce();
         }
