@@ -126,6 +126,10 @@ impl World {
             self.run_until(self.now + timeout, |_| false);
             replicas.iter().for_each(|replica| self.start(*replica));
             crash_after /= 2;
+        } else if self.rng.random() {
+            // A random time would hardly ever fall between the record without replicas and the disk's next write.
+            self.run_until(self.now + timeout, |world| !world.shards.stores[master].member.has_second_copy());
+            crash_after = 0;
         }
         self.run_until(self.now + crash_after, |_| false);
         self.kill(master, false);
