@@ -198,6 +198,14 @@ fn a_replica_that_copies_a_master_which_forgot_is_found() {
 }
 
 #[test]
+fn a_sentinel_that_tells_a_replica_to_follow_despite_its_hold_is_found() {
+    assert_eq!(
+        found_in(Scenario::Storm, 475, Flaw::Sentinel(SentinelMistake::CorrectsForAnyMaster)),
+        Rule::LastCopy
+    );
+}
+
+#[test]
 fn a_successor_that_takes_the_short_lease_for_granted_is_found() {
     assert_eq!(found_in(Scenario::SickHosts, 0, Flaw::Node(Mistake::AssumesShortLease)), Rule::Fresh);
 }

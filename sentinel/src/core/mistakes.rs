@@ -11,6 +11,8 @@ pub enum Mistake {
     PromoteAgain,
     /// A Sentinel forgets which addresses it vouched for.
     ForgetVouches,
+    /// A node is told to follow a master that may have forgotten its data.
+    CorrectsForAnyMaster,
     /// In-sync rule 2: a leader goes by the record that it had before the votes.
     VoteWithoutRecord,
     /// In-sync rule 3: any majority of the known Sentinels will do.

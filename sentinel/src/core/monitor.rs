@@ -2,6 +2,7 @@
 
 use super::info::Info;
 use super::link::{Channel, ConnId, LinkKey, Pending};
+use super::mistakes::Mistake;
 use super::model::{FailoverState, Instance, MasterId, Reconf, Replica, Role, Target};
 use super::names::{Unresolved, Waiting};
 use super::overtaken::RETURN_POLL_MS;
@@ -420,7 +421,10 @@ impl Core {
         let idle = state.is_none() && self.masters[m].coming.is_none();
         let is_safe = || match has_set {
             true => self.record_allows_correction(m, &self.masters[m].replicas[name], now),
-            false => self.looks_sane(m, now) && !self.may_have_forgotten(m, now),
+            false => {
+                self.looks_sane(m, now)
+                    && (!self.may_have_forgotten(m, now) || self.planted.is(Mistake::CorrectsForAnyMaster))
+            }
         };
         if (confirmed || overdue) && idle && is_safe() {
             let target = Target::Replica(name.to_string());
