@@ -35,14 +35,17 @@ impl Vault {
         self.spool_files().filter(|file| file.ends_with("label.json")).count()
     }
 
+    fn spooled_bytes(&self) -> usize {
+        self.spool_files().filter_map(|file| Some(file.metadata().ok()?.len() as usize)).sum()
+    }
+
     /// Waits until so many streams are spooled, and pushes all earlier writes out of a backlog of 1 MB.
     async fn overrun_backlog(&self, streams: usize) {
         eventually("a further stream is spooled", async || self.spooled_streams() >= streams).await;
-        let spooled = || self.spool_files().filter_map(|file| Some(file.metadata().ok()?.len())).sum::<u64>();
         for _ in 0..20 {
-            let least = spooled() + 100_000;
+            let least = self.spooled_bytes() + 100_000;
             self.say(&format!("SET large {}", "x".repeat(100_000))).await;
-            eventually("the write is spooled", async || spooled() > least).await;
+            eventually("the write is spooled", async || self.spooled_bytes() > least).await;
             moment().await;
         }
     }
@@ -115,7 +118,10 @@ async fn wait_for_former_master(restarts_archiver: bool) {
     let offset =
         async |name: &str| vault.node.info("replication").await.unwrap()[name].parse::<u64>().unwrap();
     let (time_ms, spooled) = (moment().await, offset("master_repl_offset").await);
+    let least = vault.spooled_bytes() + 3 * large.len();
     vault.say(&format!("{large};{large};{large}")).await;
+    // An archiver that stops further behind than the backlog reaches rightly needs a new snapshot.
+    eventually("the writes are spooled", async || vault.spooled_bytes() > least).await;
     eventually("the backlog moves on", async || offset("repl_backlog_first_byte_offset").await > spooled)
         .await;
 
