@@ -324,10 +324,8 @@ async fn a_hole_in_what_was_never_synced_is_no_damage_after_a_power_cut() {
     takes_over_with_all(&cluster, 1).await;
 }
 
-#[tokio::test]
-async fn a_wrong_byte_in_a_write_that_a_power_cut_has_torn_is_never_served() {
-    let mut cluster = shard("appendfsync no").await;
-    let node = &mut cluster.nodes[1];
+/// Ends a node as a power cut does that tears its last write, and leaves a wrong byte in it.
+fn tear_last_write(node: &mut Server) {
     node.kill().unwrap();
     fs::remove_dir_all(node.dir().join("run")).unwrap();
     change(&increment(node), |bytes| {
@@ -335,9 +333,30 @@ async fn a_wrong_byte_in_a_write_that_a_power_cut_has_torn_is_never_served() {
         bytes[at] ^= 1;
         bytes.truncate(at + VALUE.len() + "\r\n#S".len());
     });
+}
+
+#[tokio::test]
+async fn a_wrong_byte_in_a_write_that_a_power_cut_has_torn_is_never_served() {
+    let mut cluster = shard("appendfsync no").await;
+    let node = &mut cluster.nodes[1];
+    tear_last_write(node);
     node.restart().await.unwrap();
     takes_over_with_all(&cluster, 1).await;
     assert!(!cluster.nodes[1].log().contains("damaged"), "{}", cluster.nodes[1].log());
+}
+
+#[tokio::test]
+async fn a_wrong_byte_in_a_torn_write_is_not_served_by_a_node_that_has_also_forgotten_its_set() {
+    let forget: [fn(&Path); 2] =
+        [|file| change(file, |bytes| bytes.fill(0)), |file| fs::remove_file(file).unwrap()];
+    for forget in forget {
+        let mut cluster = shard("appendfsync no").await;
+        let node = &mut cluster.nodes[1];
+        tear_last_write(node);
+        forget(&node.dir().join("dump.rdb.insync"));
+        node.restart().await.unwrap();
+        takes_over_with_all(&cluster, 1).await;
+    }
 }
 
 #[tokio::test]

@@ -225,6 +225,15 @@ fn a_node_that_is_meant_for_a_set_needs_no_person() {
 }
 
 #[test]
+fn a_node_that_is_meant_for_a_set_cuts_a_torn_write_off_whatever_it_remembers() {
+    for case in cases().into_iter().filter(|case| case.directives.asks_for_set && case.end != End::Shutdown) {
+        let found = case.evidence();
+        let is_due = found.data == Data::AppendOnly && !case.is_restore && case.directives.cuts_torn_end;
+        assert_eq!(judge(&found).unwrap().cuts_torn_write, is_due, "{case:?}");
+    }
+}
+
+#[test]
 fn no_master_serves_damaged_data_or_begins_a_set_with_them() {
     for (case, start) in
         started().filter(|(case, _)| case.is_master && matches!(case.held, Held::Damaged(..)))
