@@ -56,6 +56,7 @@ pub fn find_cut(
             cut = Cut { increment, bytes: scanner.whole(), ..cut };
             match scanner.next() {
                 Ok(Step::Command) if next.is_some_and(|next| next >= offset) => {
+                    check_up_to(cut.bytes, &mut scanner, &mut file).map_err(failed)?;
                     return Ok(changed_at.is_some_and(|changed_at| changed_at <= offset).then_some(cut));
                 }
                 Ok(Step::Command) => {
@@ -83,6 +84,19 @@ pub fn find_cut(
         }
     }
     Ok(None)
+}
+
+/// Reads on to the checksum that covers the first `bytes` of an increment, if it has one. A cut within a write removes it.
+fn check_up_to(bytes: u64, scanner: &mut Scanner, file: &mut File) -> io::Result<()> {
+    while scanner.proven() < bytes {
+        let step = scanner
+            .next()
+            .map_err(|damage| io::Error::new(io::ErrorKind::InvalidData, damage.to_string()))?;
+        if matches!(step, Step::More) && scanner.read_from(file)? == 0 {
+            break;
+        }
+    }
+    Ok(())
 }
 
 /// Collects the last changes of the stream while an append-only file is loaded.
@@ -145,6 +159,7 @@ mod tests {
     use redoubt_wire::resp::value::encode_command;
 
     use super::*;
+    use crate::aof::sum::RunningSum;
 
     /// Writes increments whose lines are commands, or `@` and an offset of `lineage`, `?` or an offset of a `stranger`.
     /// Returns what the cut at `offset` leaves of their lines, and its database.
@@ -194,6 +209,25 @@ mod tests {
         let first = ["@100", "SET k v"];
         assert_eq!(cut_at(200, &[&first, &[]]), None);
         assert_eq!(cut_at(154, &[&first, &["SET k v", "SET k v"]]), None);
+    }
+
+    #[test]
+    fn a_wrong_byte_before_a_cut_within_a_write_is_found() {
+        let lineage = Lineage::new(&mut rand::rngs::StdRng::seed_from_u64(1));
+        let mut bytes = Vec::new();
+        Annotation::HistoryPoint(Some((lineage.replid(), 100))).write(&mut bytes);
+        encode_command(&mut bytes, &[b"SET", &b"k"[..], b"v"]);
+        let first_end = bytes.len();
+        encode_command(&mut bytes, &[b"SET", &b"k"[..], b"w"]);
+        RunningSum::of(&bytes[..]).unwrap().write(&mut bytes);
+        let cut_in = |bytes: &[u8]| {
+            let file = tempfile::NamedTempFile::new().unwrap();
+            std::fs::write(&file, bytes).unwrap();
+            find_cut(&[file.path().into()], &lineage, 127, |_| {})
+        };
+        assert_eq!(cut_in(&bytes).unwrap().unwrap().bytes, first_end as u64);
+        bytes[first_end - "v\r\n".len()] ^= 1;
+        assert_eq!(cut_in(&bytes).unwrap_err().error.kind(), io::ErrorKind::InvalidData);
     }
 
     #[test]
