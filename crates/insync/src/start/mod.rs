@@ -21,7 +21,8 @@ pub struct Plan {
     /// The claim is not about these files. It has to leave the disk before the node writes any file, which the next start
     /// could take for the claimed one.
     pub ends_claim: bool,
-    /// The node may be a member that has crashed. It cuts off a last write that no checksum proves.
+    /// The node may be a member, and no shutdown has left its file at this length. It cuts off a last write that no
+    /// checksum proves.
     pub cuts_torn_write: bool,
     /// The node was a master that others know, so it takes no writes until somebody says that it still is one.
     pub is_guarded: bool,
@@ -108,12 +109,16 @@ pub fn judge(found: &Evidence) -> Result<Plan, MayHaveSet> {
         Directives { asks_for_set: true, .. } => OnDamage::Heal,
         _ => OnDamage::Refuse,
     };
-    // The crash may have cost the node its memory of the set too. Only a shutdown leaves a claim that names a length.
+    // A crash may have cost the node its memory of the set too.
     let may_be_member = found.knows_set() || found.directives.asks_for_set;
-    let has_crashed = may_be_member && found.claim().is_none_or(|claim| claim.is_open_ended);
+    // Only a shutdown leaves a claim that names a length.
+    let may_be_torn = fitting_claim(found).is_none_or(|claim| claim.is_open_ended);
     Ok(Plan {
         ends_claim: fitting_claim(found).is_none() && !found.planted.is(Mistake::EndsClaimLate),
-        cuts_torn_write: has_crashed && continues_file(found) && found.directives.cuts_torn_end,
+        cuts_torn_write: may_be_member
+            && may_be_torn
+            && continues_file(found)
+            && found.directives.cuts_torn_end,
         is_guarded: found.has_lineage && found.is_master,
         on_damage,
     })

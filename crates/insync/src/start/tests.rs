@@ -226,9 +226,11 @@ fn a_node_that_is_meant_for_a_set_needs_no_person() {
 
 #[test]
 fn a_node_that_is_meant_for_a_set_cuts_a_torn_write_off_whatever_it_remembers() {
-    for case in cases().into_iter().filter(|case| case.directives.asks_for_set && case.end != End::Shutdown) {
+    for case in cases().into_iter().filter(|case| case.directives.asks_for_set) {
         let found = case.evidence();
-        let is_due = found.data == Data::AppendOnly && !case.is_restore && case.directives.cuts_torn_end;
+        let is_as_closed = case.end == End::Shutdown && found.claim().is_some_and(|claim| claim.fits);
+        let may_cut = found.data == Data::AppendOnly && !case.is_restore && case.directives.cuts_torn_end;
+        let is_due = may_cut && !is_as_closed;
         assert_eq!(judge(&found).unwrap().cuts_torn_write, is_due, "{case:?}");
     }
 }

@@ -70,8 +70,8 @@ fn is_cut_off(mut file: &File, start: u64) -> io::Result<bool> {
 /// Whether a line is a sum, or was one before a byte of it was damaged.
 fn looks_like_sum(line: &[u8]) -> bool {
     let fits = |(shape, byte): &(&u8, &u8)| shape == byte || (**shape == b'_' && byte.is_ascii_hexdigit());
-    // A file that is cut off within the line does not fit, since all its bytes are shifted.
-    SUM.iter().zip(line).filter(|pair| !fits(pair)).count() <= 1
+    // A file that is cut off within the line does not fit, since all its bytes are shifted. A zero at its end is a tear.
+    SUM.iter().zip(line).filter(|pair| !fits(pair)).count() <= 1 && !line.ends_with(b"\0")
 }
 
 #[cfg(test)]
@@ -99,6 +99,8 @@ mod tests {
         let whole = summed(&format!("{sound}{SET}{SET}"));
         for end in sound.len() + 1..whole.len() {
             assert_eq!(torn_at(&whole[..end]), Some(sound.len()), "{end}");
+            let zeroed = whole[..end].to_owned() + &"\0".repeat(whole.len() - end);
+            assert_eq!(torn_at(&zeroed), Some(sound.len()), "zeros from {end}");
         }
         for zeros in BLOCK_BYTES as usize - 20..BLOCK_BYTES as usize + 5 {
             assert_eq!(torn_at(&(sound.clone() + &"\0".repeat(zeros))), Some(sound.len()), "{zeros}");
