@@ -1,4 +1,4 @@
-//! A node whose disk hangs, fails or is full says so, and answers as far as it safely can.
+//! A member whose disk hangs, fails or is full says so, and answers as far as it safely can.
 
 use std::time::Duration;
 
@@ -131,4 +131,20 @@ async fn a_node_whose_syncs_hang_takes_the_orders_of_a_sentinel() {
     assert_eq!(say("PING").await.unwrap(), "PONG");
     played_disk::end(&node, "syncs-hang");
     logged(&node, "CONFIG REWRITE executed with success").await;
+}
+
+#[tokio::test]
+async fn a_sentinel_whose_write_hangs_says_that_it_cannot_save() {
+    let scratch = scratch();
+    let spec = ServerSpec::with_file("sentinel", &Binaries::locate(None, None).unwrap().sentinel, &[]);
+    let sentinel = spec.at(played_disk::location(&scratch)).start(&scratch).await.unwrap();
+    played_disk::begin(&sentinel, "syncs-hang");
+    let repair = async {
+        shows(&sentinel, "sentinel_state_save_status", "err").await;
+        logged(&sentinel, "This Sentinel cannot vote until it ends").await;
+        played_disk::end(&sentinel, "syncs-hang");
+    };
+    let save = client::ask::<()>(sentinel.addr(), LIMIT, &["SENTINEL", "FLUSHCONFIG"]);
+    tokio::join!(save, repair).0.unwrap();
+    shows(&sentinel, "sentinel_state_save_status", "ok").await;
 }

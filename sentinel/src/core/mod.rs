@@ -75,7 +75,7 @@ pub use declared::RawSettings;
 pub use events::{Level, format_directive};
 use link::{Channel, ConnId, Link, LinkKey};
 use model::{Addr, Master, MasterId, Role, Target};
-pub use persist::StateLine;
+pub use persist::{SLOWEST_WRITE_MS, StateLine};
 use rand::{Rng, SeedableRng};
 use rand_xoshiro::Xoshiro256PlusPlus;
 use redoubt_wire::resp::reply::Protocol;

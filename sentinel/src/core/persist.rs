@@ -85,20 +85,24 @@ impl Persist {
 }
 
 /// The longest disk write that is allowed for. A slower disk hangs, and the Sentinels have to go on without it.
-const SLOWEST_WRITE_MS: Ms = 10_000;
+pub const SLOWEST_WRITE_MS: Ms = 10_000;
 /// The maximum number of times that the pause after failed writes doubles.
 const MOST_DOUBLINGS: u32 = 4;
 
 impl Core {
-    /// Whether the last write of the state failed: until a write succeeds, this Sentinel can neither vote nor lead.
+    /// Whether the last write of the state has failed, or hangs. Until a write succeeds, this Sentinel can neither vote nor
+    /// lead.
     pub fn fails_to_save(&self) -> bool {
-        self.persist.failures > 0
+        let hangs =
+            self.persist.is_writing() && self.tilt.last_look > self.persist.started_at + SLOWEST_WRITE_MS;
+        self.persist.failures > 0 || hangs
     }
 
     /// Writes the state although it has not changed, and again until that succeeds: the disk seems to take no
     /// writes, and the next vote must not be the first to find out.
     pub fn try_to_save(&mut self, now: Ms) {
-        if !self.fails_to_save() {
+        // A write that has failed is repeated anyway.
+        if self.persist.failures == 0 {
             self.save();
             self.finish(now);
         }
@@ -320,6 +324,21 @@ mod tests {
         (1..=2).for_each(|id| core.send_vote_after(seq, ClientId(id), Vec::new(), Vec::new()));
         core.handle(1_000_000, Input::ClientGone { client: ClientId(1) });
         assert!(matches!(core.persist.deferred[..], [(_, Deferred::Vote { client: ClientId(2), .. })]));
+    }
+
+    #[test]
+    fn a_write_that_hangs_counts_as_failed_until_it_ends() {
+        let start = 1_000_000;
+        let mut core = Core::new(Config::new(|_| false), BTreeMap::new(), 1, start);
+        let seq = writes(&mut core)[0];
+        core.handle_timeout(start + SLOWEST_WRITE_MS);
+        assert!(!core.fails_to_save());
+        core.handle_timeout(start + SLOWEST_WRITE_MS + 1);
+        assert!(core.fails_to_save());
+        core.try_to_save(start + SLOWEST_WRITE_MS + 1);
+        core.handle(start + 2 * SLOWEST_WRITE_MS, Input::Persisted { seq, result: Ok(()) });
+        assert!(!core.fails_to_save());
+        assert_eq!(writes(&mut core), [seq + 1], "a request that came meanwhile");
     }
 
     #[test]

@@ -6,9 +6,11 @@
 use std::time::Duration;
 
 use redoubt_wire::log;
+use tokio::task::JoinHandle;
 
 use super::state_file::{Saved, StateFile};
 use super::{Event, Events};
+use crate::core::SLOWEST_WRITE_MS;
 
 /// The interval between checks of the disk.
 pub(super) const INTERVAL: Duration = Duration::from_secs(30);
@@ -21,7 +23,7 @@ pub(super) struct Disk {
 }
 
 impl Disk {
-    /// The status of saving the state, as INFO shows it. `fails` is whether the last write failed.
+    /// The status of saving the state, as INFO shows it. `fails` is whether the last write has failed, or hangs.
     pub(super) fn status(&self, fails: bool) -> &'static str {
         match (fails, self.full) {
             (true, _) => "err",
@@ -59,6 +61,17 @@ impl Disk {
             );
         }
         self.full = full;
+    }
+}
+
+/// Logs a warning if a `write` of the state hangs.
+pub(super) async fn report_hang(file: StateFile, write: JoinHandle<()>) {
+    let patience = Duration::from_millis(SLOWEST_WRITE_MS);
+    if tokio::time::timeout(patience, write).await.is_err() {
+        log::warning!(
+            "A write of the config file {} has hung for {patience:?}. This Sentinel cannot vote until it ends. Check the disk.",
+            file.path().display()
+        );
     }
 }
 

@@ -351,12 +351,13 @@ impl Driver {
         lines.extend(self.acl.state_lines());
         self.included.leave_out(&mut lines);
         let (file, events) = (self.state_file.clone(), self.events.clone());
-        tokio::task::spawn_blocking(move || {
+        let write = tokio::task::spawn_blocking(move || {
             let result = text.map_or_else(|| file.save(&lines), |text| file.save_text(&text));
             let result = result.map_err(|e| format!("{}: {e}", file.path().display()));
             // Ignore a failed send: the event loop is gone only when the process is exiting.
             drop(events.send(Event::Saved(seq, result)));
         });
+        tokio::spawn(disk::report_hang(self.state_file.clone(), write));
     }
 }
 

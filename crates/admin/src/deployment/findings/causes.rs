@@ -84,7 +84,8 @@ pub fn by_cause(findings: &[Finding]) -> Vec<Cause<'_>> {
     let has_loss = findings.iter().any(|finding| LOSSES.contains(&finding.name));
     causes.sort_by_key(|cause| {
         let hinders = HINDRANCES.contains(&cause.finding.name);
-        (!(hinders && has_loss), cause.gravity(), !hinders)
+        // A Sentinel whose disk hangs looks silent to the others, since its replies wait behind a vote.
+        (!(hinders && has_loss), cause.gravity(), !hinders, cause.finding.name != "disk-fails")
     });
     causes
 }
@@ -95,6 +96,7 @@ mod tests {
     use crate::deployment::Absence;
     use crate::deployment::findings::Act;
     use crate::deployment::testing::under_sentinels;
+    use crate::link::info::Info;
 
     #[test]
     fn the_loss_of_two_hosts_is_one_cause_with_one_way_out() {
@@ -107,5 +109,18 @@ mod tests {
         let first = &by_cause(&findings)[0];
         assert_eq!((first.finding.name, first.effects.len()), ("no-quorum", 4));
         assert_eq!(first.finding.fix.acts.last(), Some(&Act::run(["recover"])));
+    }
+
+    #[test]
+    fn a_sentinel_whose_disk_hangs_comes_before_the_peers_that_do_not_hear_it() {
+        let mut deployment = under_sentinels("abc", "abc");
+        deployment.nodes[0].member.absence = Some(Absence::Down("It is silent.".into()));
+        deployment.sentinels[2].member.info =
+            Info::parse("sentinel_masters:1\nsentinel_state_save_status:err");
+        let silent = [("ip", "c"), ("port", "26381"), ("flags", "s_down")];
+        deployment.sentinels[0].peers[0] = silent.map(|(name, value)| (name.into(), value.into())).into();
+        let findings = deployment.findings();
+        let names = Vec::from_iter(by_cause(&findings).into_iter().map(|cause| cause.finding.name));
+        assert_eq!(names[..2], ["disk-fails", "members-apart"]);
     }
 }

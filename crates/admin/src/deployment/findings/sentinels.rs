@@ -132,7 +132,10 @@ fn judge_state(sentinel: &Sentinel, master: &Member, found: &mut Found) {
         add(
             "disk-fails",
             "cannot write its file, and so does not vote",
-            Fix::new("Its log has the error. Free space, or repair the rights.", [Act::repair(member)]),
+            Fix::new(
+                "Its log has the error. Free space, or repair the disk or the rights.",
+                [Act::repair(member)],
+            ),
         );
     }
 }
