@@ -17,8 +17,8 @@ use crate::{Mode, until};
 const PACE: Duration = Duration::from_millis(40);
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 const REPLY_TIMEOUT: Duration = Duration::from_secs(2);
-/// The sets that a writer adds its numbers to, enough to reach each of five shards.
-const KEYS: usize = 16;
+/// The sets that a writer adds its numbers to. Any 900 adjacent slots have one of them, so a rebalance gives each shard some.
+const KEYS: usize = 64;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Kind {
