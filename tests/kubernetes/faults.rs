@@ -81,6 +81,22 @@ fn with_kubernetes_a_cluster_serves_while_its_budgets_are_spent_on_three_machine
     });
 }
 
+#[test]
+#[ignore = "takes minutes"]
+fn with_kubernetes_a_cluster_on_two_machines_spreads_to_the_third() {
+    on_kubernetes(|| {
+        let release = Release::new(Mode::Cluster);
+        release.kubectl("cordon node3");
+        release.install("--set shards=2,replicas=2");
+        let writers = Writers::start(&release);
+        release.kubectl("uncordon node3");
+        assert!(!release.of_pods("spec.nodeName").contains(&"node3".into()));
+        release.spreads_over_three_machines();
+        release.heals();
+        writers.check("the move of a replica");
+    });
+}
+
 fn drain_in_turn(mode: Mode, options: &str) {
     let release = Release::new(mode);
     release.install(options);

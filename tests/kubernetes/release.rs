@@ -1,5 +1,6 @@
 //! A release named `redoubt`, in a namespace of its own that enforces the restricted Pod Security level.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
@@ -7,6 +8,7 @@ use std::process::Command;
 use redoubt_lab::scratch::Scratch;
 use serde_json::{Value, json};
 
+use crate::writer::Login;
 use crate::{CHART, Mode, block, containing, must, output, root, scratch, script, until};
 
 pub const MEMBERS: &str = "-l redoubt/member-of";
@@ -145,6 +147,24 @@ impl Release {
             self.as_in_the_manual("dump.rdb.aside");
             self.heals();
         }
+    }
+
+    /// If all pods are on two machines, requires that `status` says so, and moves a replica as the manual says.
+    pub fn spreads_over_three_machines(&self) {
+        let machines = || BTreeSet::from_iter(self.of_pods("spec.nodeName")).len();
+        if machines() == 3 {
+            return;
+        }
+        let findings = self.finds_only(&["zone-stops-service", "data-set-aside"]);
+        if let Some(finding) = findings.iter().find(|it| it["name"] == "data-set-aside") {
+            println!("{finding}");
+            self.as_in_the_manual("dump.rdb.aside");
+        }
+        assert!(!self.finds_only(&["zone-stops-service"]).is_empty());
+        let masters = Login::of(self).masters(self);
+        let replica = self.of_pods("metadata.name").into_iter().find(|pod| !masters.contains(pod)).unwrap();
+        self.as_in_the_manual_with(&format!("replica={replica}"), "pvc/data-$replica");
+        until(|| (machines() == 3).then_some(()).ok_or(format!("{replica} is not on the third machine")));
     }
 
     /// Waits until all pods are ready, and `status` has only findings with these names. Returns them.
