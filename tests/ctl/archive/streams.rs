@@ -39,6 +39,14 @@ impl Vault {
         self.spool_files().filter_map(|file| Some(file.metadata().ok()?.len() as usize)).sum()
     }
 
+    /// The highest offset that any spool reaches. A spool's files are named by their first offsets.
+    fn spooled_up_to(&self) -> Option<u64> {
+        let end = |file: PathBuf| {
+            Some(file.file_name()?.to_str()?.parse::<u64>().ok()? + file.metadata().ok()?.len())
+        };
+        self.spool_files().filter_map(end).max()
+    }
+
     /// Waits until so many streams are spooled, and pushes all earlier writes out of a backlog of 1 MB.
     async fn overrun_backlog(&self, streams: usize) {
         eventually("a further stream is spooled", async || self.spooled_streams() >= streams).await;
@@ -118,10 +126,11 @@ async fn wait_for_former_master(restarts_archiver: bool) {
     let offset =
         async |name: &str| vault.node.info("replication").await.unwrap()[name].parse::<u64>().unwrap();
     let (time_ms, spooled) = (moment().await, offset("master_repl_offset").await);
-    let least = vault.spooled_bytes() + 3 * large.len();
     vault.say(&format!("{large};{large};{large}")).await;
-    // An archiver that stops further behind than the backlog reaches rightly needs a new snapshot.
-    eventually("the writes are spooled", async || vault.spooled_bytes() > least).await;
+    // Segments end at stamps. An archiver that stops before the next one has arrived is further behind than the backlog
+    // reaches, and rightly needs a new snapshot.
+    let written = offset("master_repl_offset").await;
+    eventually("a later stamp is spooled", async || vault.spooled_up_to() > Some(written)).await;
     eventually("the backlog moves on", async || offset("repl_backlog_first_byte_offset").await > spooled)
         .await;
 
