@@ -103,9 +103,12 @@ fn commands() -> Vec<Cmd> {
 }
 
 /// Sends a replayable mixture of `count` writes, many of which depend on the existing data.
+///
+/// Some keys expire at once. It returns when they have, so that the contents do not change afterwards.
 pub async fn churn(addr: SocketAddr, count: usize, seed: u64) -> Result<()> {
     let mut connection = open(addr).await?;
     let mut random = SmallRng::seed_from_u64(seed);
+    let mut last_to_expire = None;
     for n in 0..count {
         let key = random.random_range(0..40);
         let value = random.random_range(0..100_000);
@@ -124,8 +127,7 @@ pub async fn churn(addr: SocketAddr, count: usize, seed: u64) -> Result<()> {
             10 => format!("SADD churn:ints:{key} {value} {n}"),
             11 => format!("DEL churn:s:{key} churn:l:{key}"),
             12 => format!("PEXPIRE churn:i:{key} {}", 5_000_000 + value),
-            // The `churn:gone` keys expire before the comparison, on both servers.
-            13 => format!("SET churn:gone:{key} {value} PX 1"),
+            13 => format!("SET {} {value} PX 1", last_to_expire.insert(format!("churn:gone:{key}"))),
             14 => format!("GETDEL churn:f:{key}"),
             15 => format!("HINCRBY churn:h:{key} f{} {n}", value % 9),
             16 => format!("HDEL churn:h:{key} f{}", value % 9),
@@ -150,7 +152,15 @@ pub async fn churn(addr: SocketAddr, count: usize, seed: u64) -> Result<()> {
             return Err(LabError::redis(format!("{command} to {addr}"))(error));
         }
     }
-    Ok(())
+    let Some(key) = last_to_expire else { return Ok(()) };
+    wait::until(&format!("{key} has expired on {addr}"), LONG_TIMEOUT, async || {
+        match client::cmd(&["EXISTS", &key]).query_async(&mut connection).await {
+            Ok(false) => Ok(()),
+            Ok(true) => Err("it still exists".into()),
+            Err(error) => Err(error.to_string()),
+        }
+    })
+    .await
 }
 
 /// Waits until `replica` has applied all that `master` has written, then compares their contents.
