@@ -3,6 +3,7 @@
 //! A Sentinel that cannot write cannot vote. That has to be known before a master dies, and a Sentinel without news
 //! may have nothing to write for months.
 
+use std::io;
 use std::time::Duration;
 
 use redoubt_wire::log;
@@ -14,6 +15,8 @@ use crate::core::SLOWEST_WRITE_MS;
 
 /// The interval between checks of the disk.
 pub(super) const INTERVAL: Duration = Duration::from_secs(30);
+/// The time after which a write counts as hanging.
+const PATIENCE: Duration = Duration::from_millis(SLOWEST_WRITE_MS);
 
 /// The disk's known state, and what has been logged about it.
 #[derive(Debug, Default)]
@@ -66,10 +69,9 @@ impl Disk {
 
 /// Logs a warning if a `write` of the state hangs.
 pub(super) async fn report_hang(file: StateFile, write: JoinHandle<()>) {
-    let patience = Duration::from_millis(SLOWEST_WRITE_MS);
-    if tokio::time::timeout(patience, write).await.is_err() {
+    if tokio::time::timeout(PATIENCE, write).await.is_err() {
         log::warning!(
-            "A write of the config file {} has hung for {patience:?}. This Sentinel cannot vote until it ends. Check the disk.",
+            "A write of the config file {} has hung for {PATIENCE:?}. This Sentinel cannot vote until it ends. Check the disk.",
             file.path().display()
         );
     }
@@ -77,15 +79,46 @@ pub(super) async fn report_hang(file: StateFile, write: JoinHandle<()>) {
 
 /// Checks the disk periodically for ever, beginning now.
 pub(super) async fn watch(file: StateFile, events: Events) {
-    loop {
+    while !events.is_closed() {
         let tried = file.clone();
-        let outcome =
-            tokio::task::spawn_blocking(move || tried.try_disk().map_err(|error| error.to_string()));
-        if let Ok(outcome) = outcome.await
-            && events.send(Event::DiskTried(outcome)).is_err()
-        {
-            return;
-        }
+        let check = tokio::task::spawn_blocking(move || tried.try_disk());
+        report_check(check, PATIENCE, &events).await;
         tokio::time::sleep(INTERVAL).await;
+    }
+}
+
+/// Reports the result of a `check`. One that hangs is reported as failed meanwhile, since a vote would hang too.
+async fn report_check(mut check: JoinHandle<io::Result<bool>>, patience: Duration, events: &Events) {
+    let report = |outcome| drop(events.send(Event::DiskTried(outcome)));
+    let ended = match tokio::time::timeout(patience, &mut check).await {
+        Ok(ended) => ended,
+        Err(_) => {
+            report(Err(format!("a write has hung for {patience:?}")));
+            check.await
+        }
+    };
+    if let Ok(outcome) = ended {
+        report(outcome.map_err(|error| error.to_string()));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::sync::{mpsc, oneshot};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_check_that_hangs_is_reported_as_failed_and_later_with_its_result() {
+        let (events, mut reported) = mpsc::unbounded_channel();
+        let (end, ended) = oneshot::channel();
+        let check = tokio::spawn(async { Ok(ended.await.unwrap()) });
+        let repair = async {
+            assert!(matches!(reported.recv().await, Some(Event::DiskTried(Err(_)))));
+            end.send(true).unwrap();
+            assert!(matches!(reported.recv().await, Some(Event::DiskTried(Ok(true)))));
+        };
+        let both = async { tokio::join!(report_check(check, Duration::from_millis(1), &events), repair) };
+        tokio::time::timeout(PATIENCE, both).await.unwrap();
     }
 }
