@@ -101,8 +101,8 @@ impl Core {
     /// Writes the state although it has not changed, and again until that succeeds: the disk seems to take no
     /// writes, and the next vote must not be the first to find out.
     pub fn try_to_save(&mut self, now: Ms) {
-        // A write that has failed is repeated anyway.
-        if self.persist.failures == 0 {
+        // A write that has failed is repeated anyway. But once the repetition has begun, it lacks what has changed since.
+        if self.persist.failures == 0 || self.persist.is_writing() {
             self.save();
             self.finish(now);
         }
@@ -339,6 +339,20 @@ mod tests {
         core.handle(start + 2 * SLOWEST_WRITE_MS, Input::Persisted { seq, result: Ok(()) });
         assert!(!core.fails_to_save());
         assert_eq!(writes(&mut core), [seq + 1], "a request that came meanwhile");
+    }
+
+    #[test]
+    fn a_request_during_the_repetition_of_a_failed_write_gets_a_write_of_its_own() {
+        let start = 1_000_000;
+        let mut core = Core::new(Config::new(|_| false), BTreeMap::new(), 1, start);
+        let failed = writes(&mut core)[0];
+        core.handle(start, Input::Persisted { seq: failed, result: Err("no".into()) });
+        let now = start + PERSIST_RETRY_MS;
+        core.handle_timeout(now);
+        let seq = writes(&mut core)[0];
+        core.try_to_save(now);
+        core.handle(now, Input::Persisted { seq, result: Ok(()) });
+        assert_eq!(writes(&mut core), [seq + 1]);
     }
 
     #[test]
