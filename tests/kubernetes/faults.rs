@@ -86,6 +86,8 @@ fn with_kubernetes_a_cluster_serves_while_its_budgets_are_spent_on_three_machine
 fn with_kubernetes_a_cluster_on_two_machines_spreads_to_the_third() {
     on_kubernetes(|| {
         let release = Release::new(Mode::Cluster);
+        // Without this label, the scheduler does not prefer the empty machine.
+        release.kubectl("label node --all topology.kubernetes.io/zone-");
         release.kubectl("cordon node3");
         release.install("--set shards=2,replicas=2");
         let writers = Writers::start(&release);
@@ -94,6 +96,9 @@ fn with_kubernetes_a_cluster_on_two_machines_spreads_to_the_third() {
         release.spreads_over_three_machines();
         release.heals();
         writers.check("the move of a replica");
+        for number in 1..=3 {
+            release.kubectl(&format!("label node node{number} topology.kubernetes.io/zone=zone{number}"));
+        }
     });
 }
 

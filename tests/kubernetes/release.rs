@@ -142,11 +142,18 @@ impl Release {
     /// Likewise, after a fault at which the manual lets a node set its data aside: a power cut, a failover that may break
     /// off, or the return of a volume that has left its shard. Deletes such files as the manual says, and reports them.
     pub fn heals_with_data_set_aside(&self) {
-        if let Some(finding) = self.finds_only(&["data-set-aside"]).first() {
-            println!("{finding}");
-            self.as_in_the_manual("dump.rdb.aside");
-            self.heals();
-        }
+        self.deletes_data_set_aside(&[]);
+    }
+
+    /// Likewise, while `status` may have the findings with these names. Returns those that it has.
+    fn deletes_data_set_aside(&self, names: &[&str]) -> Vec<Value> {
+        let findings = self.finds_only(&[names, &["data-set-aside"]].concat());
+        let Some(finding) = findings.iter().find(|it| it["name"] == "data-set-aside") else {
+            return findings;
+        };
+        println!("{finding}");
+        self.as_in_the_manual("dump.rdb.aside");
+        self.finds_only(names)
     }
 
     /// If all pods are on two machines, requires that `status` says so, and moves a replica as the manual says.
@@ -155,16 +162,14 @@ impl Release {
         if machines() == 3 {
             return;
         }
-        let findings = self.finds_only(&["zone-stops-service", "data-set-aside"]);
-        if let Some(finding) = findings.iter().find(|it| it["name"] == "data-set-aside") {
-            println!("{finding}");
-            self.as_in_the_manual("dump.rdb.aside");
-        }
-        assert!(!self.finds_only(&["zone-stops-service"]).is_empty());
+        assert!(!self.deletes_data_set_aside(&["zone-stops-service"]).is_empty());
         let masters = Login::of(self).masters(self);
         let replica = self.of_pods("metadata.name").into_iter().find(|pod| !masters.contains(pod)).unwrap();
+        let machine = self.machine_of(&replica);
         self.as_in_the_manual_with(&format!("replica={replica}"), "pvc/data-$replica");
         until(|| (machines() == 3).then_some(()).ok_or(format!("{replica} is not on the third machine")));
+        let answer = self.as_in_the_manual_with(&format!("machine=node{machine}"), "uncordon $machine");
+        assert_eq!(answer.trim(), format!("node/node{machine} uncordoned"));
     }
 
     /// Waits until all pods are ready, and `status` has only findings with these names. Returns them.

@@ -138,7 +138,10 @@ fn it_grows_and_shrinks(mode: Mode) {
         until(|| {
             (release.of_pods("metadata.name").len() == *pods).then_some(()).ok_or("surplus pods".into())
         });
-        release.spreads_over_three_machines();
+        // Only shards of two pods fit on two machines.
+        if values.contains("replicas=2") {
+            release.spreads_over_three_machines();
+        }
         release.heals_with_data_set_aside();
         writers.check(values);
         let masters = writers.login.masters(&release);
