@@ -89,16 +89,16 @@ pub(super) async fn watch(file: StateFile, events: Events) {
 
 /// Reports the result of a `check`. One that hangs is reported as failed meanwhile, since a vote would hang too.
 async fn report_check(mut check: JoinHandle<io::Result<bool>>, patience: Duration, events: &Events) {
-    let report = |outcome| drop(events.send(Event::DiskTried(outcome)));
+    let report = |event| drop(events.send(event));
     let ended = match tokio::time::timeout(patience, &mut check).await {
         Ok(ended) => ended,
         Err(_) => {
-            report(Err(format!("a write has hung for {patience:?}")));
+            report(Event::DiskCheckFailed);
             check.await
         }
     };
     if let Ok(outcome) = ended {
-        report(outcome.map_err(|error| error.to_string()));
+        report(outcome.map_or(Event::DiskCheckFailed, Event::DiskCheckPassed));
     }
 }
 
@@ -114,9 +114,9 @@ mod tests {
         let (end, ended) = oneshot::channel();
         let check = tokio::spawn(async { Ok(ended.await.unwrap()) });
         let repair = async {
-            assert!(matches!(reported.recv().await, Some(Event::DiskTried(Err(_)))));
+            assert!(matches!(reported.recv().await, Some(Event::DiskCheckFailed)));
             end.send(true).unwrap();
-            assert!(matches!(reported.recv().await, Some(Event::DiskTried(Ok(true)))));
+            assert!(matches!(reported.recv().await, Some(Event::DiskCheckPassed(true))));
         };
         let both = async { tokio::join!(report_check(check, Duration::from_millis(1), &events), repair) };
         tokio::time::timeout(PATIENCE, both).await.unwrap();

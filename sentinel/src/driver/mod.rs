@@ -76,8 +76,10 @@ pub(crate) enum Event {
     AclFile(acl::FileDone),
     /// The disk write of the state with this number has ended: how the state was saved, or why the write failed.
     Saved(u64, Result<Saved, String>),
-    /// The result of a disk check: whether the disk is full except for the reserve, or why the state cannot be saved.
-    DiskTried(Result<bool, String>),
+    /// A check has found that the state can be saved, and whether the disk is full except for the reserve.
+    DiskCheckPassed(bool),
+    /// A check of the disk has failed or hangs. The write of the state that follows logs the reason.
+    DiskCheckFailed,
     /// The state file is damaged or missing, and has to be written again.
     StateDamaged,
     /// A change of the ports or of TLS has been tried.
@@ -262,8 +264,8 @@ impl Driver {
                 }
                 self.core.handle(now, Input::Persisted { seq, result: result.map(drop) });
             }
-            Event::DiskTried(Ok(full)) => self.disk.found(&self.state_file, full),
-            Event::DiskTried(Err(_)) | Event::StateDamaged => self.core.try_to_save(now),
+            Event::DiskCheckPassed(full) => self.disk.found(&self.state_file, full),
+            Event::DiskCheckFailed | Event::StateDamaged => self.core.try_to_save(now),
             Event::ChangeTried(tried) => self.change_tried(*tried, now),
             Event::Redial(conn) => {
                 self.links.close(conn);
