@@ -12,7 +12,8 @@ use crate::kills::last_increment;
 use crate::played_disk;
 use crate::resync::{logged, scratch};
 
-const LIMIT: Duration = Duration::from_secs(60);
+/// The longest wait. An idle Sentinel needs up to 50 seconds to report a disk that hangs.
+const LIMIT: Duration = Duration::from_secs(120);
 
 async fn node(scratch: &Scratch) -> Server {
     let program = Binaries::locate(None, None).unwrap().node;
@@ -133,11 +134,15 @@ async fn a_node_whose_syncs_hang_takes_the_orders_of_a_sentinel() {
     logged(&node, "CONFIG REWRITE executed with success").await;
 }
 
+async fn sentinel(scratch: &Scratch) -> Server {
+    let spec = ServerSpec::with_file("sentinel", &Binaries::locate(None, None).unwrap().sentinel, &[]);
+    spec.at(played_disk::location(scratch)).start(scratch).await.unwrap()
+}
+
 #[tokio::test]
 async fn a_sentinel_whose_write_hangs_says_that_it_cannot_save() {
     let scratch = scratch();
-    let spec = ServerSpec::with_file("sentinel", &Binaries::locate(None, None).unwrap().sentinel, &[]);
-    let sentinel = spec.at(played_disk::location(&scratch)).start(&scratch).await.unwrap();
+    let sentinel = sentinel(&scratch).await;
     played_disk::begin(&sentinel, "syncs-hang");
     let repair = async {
         shows(&sentinel, "sentinel_state_save_status", "err").await;
@@ -146,5 +151,16 @@ async fn a_sentinel_whose_write_hangs_says_that_it_cannot_save() {
     };
     let save = client::ask::<()>(sentinel.addr(), LIMIT, &["SENTINEL", "FLUSHCONFIG"]);
     tokio::join!(save, repair).0.unwrap();
+    shows(&sentinel, "sentinel_state_save_status", "ok").await;
+}
+
+#[tokio::test]
+async fn a_sentinel_with_nothing_to_save_reports_a_disk_that_hangs() {
+    let scratch = scratch();
+    let sentinel = sentinel(&scratch).await;
+    let () = sentinel.ask(&["SENTINEL", "FLUSHCONFIG"]).await.unwrap();
+    played_disk::begin(&sentinel, "syncs-hang");
+    shows(&sentinel, "sentinel_state_save_status", "err").await;
+    played_disk::end(&sentinel, "syncs-hang");
     shows(&sentinel, "sentinel_state_save_status", "ok").await;
 }
