@@ -334,10 +334,7 @@ async fn dispatch(verb: Verb) -> Result<()> {
         Verb::RunBareLoop { args } => bare_loop::run(&args).map_err(LabError::io("the bare loop has failed")),
         Verb::RunChild(launch) => Err(launch.run()),
         Verb::WritePages { share } => write_pages(&share).map_err(LabError::file("write to", &share)),
-        Verb::Sim(args) => {
-            args.run();
-            Ok(())
-        }
+        Verb::Sim(_) => unreachable!("`main` runs the simulator, without a runtime"),
     }
 }
 

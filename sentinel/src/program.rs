@@ -106,7 +106,7 @@ fn start(mut args: Vec<OsString>) -> Result<i32, String> {
     leave_to_the_file(&mut directives, &named);
     enter(&directives).map_err(|e| e.to_string())?;
     if exports {
-        say(&declared::export(directives, &file)?);
+        let _ = say(&declared::export(directives, &file)?);
         return Ok(0);
     }
     let (declared, notes) =

@@ -209,7 +209,7 @@ async fn load(master: SocketAddr) {
         }
     };
     let mixed = async {
-        for seed in 0.. {
+        for seed in 0..u64::MAX {
             dataset::churn(master, 50, seed).await.unwrap();
             tokio::time::sleep(Duration::from_millis(20)).await;
         }

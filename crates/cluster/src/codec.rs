@@ -242,7 +242,7 @@ fn read_body(fields: &mut Fields<'_>, kind: u16, gossip: u16, extensions: u16) -
 /// bytes.
 fn read_gossip(bytes: &[u8]) -> Result<Vec<Gossip>, End> {
     let mut all = Vec::with_capacity(bytes.len() / GOSSIP_LEN);
-    for entry in bytes.chunks_exact(GOSSIP_LEN) {
+    for entry in bytes.as_chunks::<GOSSIP_LEN>().0 {
         let mut fields = Fields(entry);
         let Some(node) = NodeId::parse(fields.take(ID_LEN)?) else { return Ok(Vec::new()) };
         let (ping_sent_s, pong_received_s) = (fields.u32()?, fields.u32()?);

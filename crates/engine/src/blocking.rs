@@ -92,7 +92,7 @@ pub fn deadline_in_seconds(arg: &[u8], now_ms: i64) -> Result<Option<i64>, Comma
     // Whole seconds need none of the slow exact arithmetic.
     if let Some(seconds @ 0..) = redoubt_wire::resp::number::parse_integer(arg) {
         let deadline_ms = seconds.checked_mul(1000).and_then(|ms| ms.checked_add(now_ms));
-        return Ok(Some(deadline_ms.ok_or(OUT_OF_RANGE)?).filter(|_| seconds > 0));
+        return Ok((seconds > 0).then_some(deadline_ms.ok_or(OUT_OF_RANGE)?));
     }
     let seconds = LongDouble::parse(arg)
         .ok_or_else(|| CommandError::new("ERR timeout is not a float or out of range"))?;

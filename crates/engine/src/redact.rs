@@ -37,7 +37,7 @@ pub fn shown<'a>(command: &Command, args: &[&'a [u8]]) -> Vec<&'a [u8]> {
         }
         "acl|setuser" => shown[2..].fill(REDACTED),
         "config|set" => {
-            for pair in shown[2..].chunks_exact_mut(2) {
+            for pair in shown[2..].as_chunks_mut::<2>().0 {
                 if is_sensitive(pair[0]) {
                     pair[1] = REDACTED;
                 }

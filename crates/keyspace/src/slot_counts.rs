@@ -82,7 +82,7 @@ impl SlotCounts {
         for node in 1..=SLOTS {
             let sum = taken.sums[node];
             self.sums[node] -= sum;
-            if let Some(parent) = taken.sums.get_mut(node + (node & node.wrapping_neg())) {
+            if let Some(parent) = taken.sums.get_mut(node + node.isolate_lowest_one()) {
                 *parent += sum;
             }
         }
@@ -93,7 +93,7 @@ impl SlotCounts {
         let mut node = slot + 1;
         while node <= SLOTS {
             change(&mut self.sums[node]);
-            node += node & node.wrapping_neg();
+            node += node.isolate_lowest_one();
         }
     }
 }

@@ -126,7 +126,7 @@ impl ReplicaOptions {
         if !args.len().is_multiple_of(2) {
             return Replconf::Error("ERR syntax error".into());
         }
-        for (i, pair) in args.chunks_exact(2).enumerate() {
+        for (i, pair) in args.as_chunks::<2>().0.iter().enumerate() {
             let (name, value) = (pair[0], pair[1]);
             let outcome = match name.to_ascii_lowercase().as_slice() {
                 b"listening-port" => self.set_listening_port(value),

@@ -157,9 +157,8 @@ fn word(input: &[u8], at: usize) -> u32 {
 /// The number of leading bytes in which `a` and `b` agree. `a` may overlap `b`: both are only read.
 fn common_prefix(a: &[u8], b: &[u8]) -> usize {
     let mut agree = 0;
-    for (x, y) in a.chunks_exact(8).zip(b.chunks_exact(8)) {
-        let x = u64::from_le_bytes(x.try_into().expect("eight bytes"));
-        let y = u64::from_le_bytes(y.try_into().expect("eight bytes"));
+    for (x, y) in a.as_chunks::<8>().0.iter().zip(b.as_chunks::<8>().0) {
+        let (x, y) = (u64::from_le_bytes(*x), u64::from_le_bytes(*y));
         if x != y {
             return agree + ((x ^ y).trailing_zeros() / 8) as usize;
         }

@@ -150,7 +150,7 @@ impl State {
         }
         let Some(socket) = self.socket.take() else { return };
         self.write_to(&socket, most);
-        self.socket = Some(socket).filter(|_| !self.closed);
+        self.socket = (!self.closed).then_some(socket);
     }
 
     /// Like [`State::flush`], but leaves a spare to its own task under sustained load.

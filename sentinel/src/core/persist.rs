@@ -178,7 +178,7 @@ impl Core {
                 // A later change must not be taken for part of the failed write.
                 self.persist.wanted = self.persist.wanted.max(seq + 1);
                 let pause = PERSIST_RETRY_MS << self.persist.failures.min(MOST_DOUBLINGS);
-                self.persist.retry_at = Some(now + pause).filter(|_| !is_awaited);
+                self.persist.retry_at = (!is_awaited).then_some(now + pause);
                 self.persist.failures += 1;
             }
         }

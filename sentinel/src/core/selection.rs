@@ -92,7 +92,7 @@ impl Core {
 /// Whether a replica followed its master until about the time when the master failed.
 fn is_current(master: &Master, replica: &Replica, now: Ms) -> bool {
     // A master that became a replica has not served since then, even if it was marked down much later.
-    let demoted_at = Some(master.me.role_reported_at).filter(|_| master.me.role_reported == Role::Slave);
+    let demoted_at = (master.me.role_reported == Role::Slave).then_some(master.me.role_reported_at);
     let down_since = [master.me.s_down_since, demoted_at].into_iter().flatten().min();
     let master_down_ms = down_since.map_or(0, |since| now - since);
     replica.link_down_ms <= master_down_ms + 10 * master.cfg.down_after_ms

@@ -133,9 +133,14 @@ fn fields(reply: &Value) -> Fields {
     let text = |value: &Value| value.as_bytes().map(answers::printable);
     let pairs: Vec<(&Value, &Value)> = match reply {
         Value::Map(pairs) => pairs.iter().map(|(key, value)| (key, value)).collect(),
-        other => {
-            other.as_slice().unwrap_or_default().chunks_exact(2).map(|pair| (&pair[0], &pair[1])).collect()
-        }
+        other => other
+            .as_slice()
+            .unwrap_or_default()
+            .as_chunks::<2>()
+            .0
+            .iter()
+            .map(|pair| (&pair[0], &pair[1]))
+            .collect(),
     };
     pairs.into_iter().filter_map(|(key, value)| Some((text(key)?, text(value)?))).collect()
 }

@@ -23,7 +23,7 @@ pub type Fields = BTreeMap<String, String>;
 
 /// Reads a reply in which names and values alternate, such as that of CONFIG GET.
 pub fn fields(reply: &Value) -> Fields {
-    items(reply).chunks_exact(2).map(|pair| (text(&pair[0]), text(&pair[1]))).collect()
+    items(reply).as_chunks::<2>().0.iter().map(|pair| (text(&pair[0]), text(&pair[1]))).collect()
 }
 
 /// Reads a reply that is a list of such replies, such as that of SENTINEL REPLICAS.

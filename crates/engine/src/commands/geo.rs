@@ -72,11 +72,12 @@ fn geoadd(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     if !positions.len().is_multiple_of(3) || both("nx") && both("xx") {
         return Err(SYNTAX);
     }
-    let score = |entry: &[&[u8]]| Ok(position(entry[0], entry[1])?.score().to_string());
-    let scores: Vec<String> = positions.chunks_exact(3).map(score).collect::<Result<_, CommandError>>()?;
+    let score = |entry: &[&[u8]; 3]| Ok(position(entry[0], entry[1])?.score().to_string());
+    let scores: Vec<String> =
+        positions.as_chunks::<3>().0.iter().map(score).collect::<Result<_, CommandError>>()?;
     let mut call: Vec<&[u8]> = head.to_vec();
     call[0] = b"zadd";
-    for (score, entry) in scores.iter().zip(positions.chunks_exact(3)) {
+    for (score, entry) in scores.iter().zip(positions.as_chunks::<3>().0) {
         call.extend([score.as_bytes(), entry[2]]);
     }
     zadd(cx, &call, false, reply)

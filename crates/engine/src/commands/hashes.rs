@@ -113,7 +113,7 @@ fn hset(cx: &mut Cx<'_>, args: &[&[u8]]) -> Result<usize, CommandError> {
     }
     let added = change(cx, key, |hash, limits| {
         hash.prepare_growth(pairs, limits);
-        Ok(pairs.chunks_exact(2).filter(|pair| hash.set(pair[0], pair[1], limits)).count())
+        Ok(pairs.as_chunks::<2>().0.iter().filter(|pair| hash.set(pair[0], pair[1], limits)).count())
     })?;
     cx.commit_many(key, KeyspaceEvents::HASH, "hset", pairs.len() / 2);
     cx.effect(args);

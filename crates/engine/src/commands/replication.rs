@@ -216,7 +216,7 @@ fn replconf(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
         return Ok(());
     }
     let values = |name| {
-        let pairs = args[1..].chunks_exact(2).filter(move |pair| is(pair[0], name));
+        let pairs = args[1..].as_chunks::<2>().0.iter().filter(move |pair| is(pair[0], name));
         pairs.filter_map(|pair| std::str::from_utf8(pair[1]).ok())
     };
     if let Some(theirs) = values("watchers").find_map(|count| count.parse().ok()) {

@@ -284,7 +284,7 @@ impl Codec<OutputLimits> for ClassLimits {
             return Err("Wrong number of arguments in buffer limit configuration.".into());
         }
         let mut limits = *value;
-        for group in args.chunks_exact(4) {
+        for group in args.as_chunks::<4>().0 {
             let Some(class) = limits.class_mut(group[0]) else {
                 return Err("Invalid client class specified in buffer limit configuration.".into());
             };

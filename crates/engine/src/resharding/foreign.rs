@@ -41,7 +41,7 @@ impl Engine {
             let numbers: Vec<u16> =
                 behind("slotsrange").map_while(|word| str::from_utf8(word).ok()?.parse().ok()).collect();
             let ranges: Vec<String> =
-                numbers.chunks_exact(2).map(|ends| format!("{}-{}", ends[0], ends[1])).collect();
+                numbers.as_chunks::<2>().0.iter().map(|ends| format!("{}-{}", ends[0], ends[1])).collect();
             if let Some(slots) = parse_ranges(&ranges.join(" ")) {
                 self.note_foreign_import(name, behind("source").next(), slots);
             }

@@ -157,7 +157,7 @@ impl Manifest {
         }
         let (mut name, mut seq, mut kind) = (None, None, None);
         let (mut is_sealed, mut sum) = (false, None);
-        for pair in words.chunks_exact(2) {
+        for pair in words.as_chunks::<2>().0 {
             let value = &pair[1];
             match &*pair[0].to_ascii_lowercase() {
                 b"file" if !is_plain_name(value) => return Err("File can't be a path, just a filename"),

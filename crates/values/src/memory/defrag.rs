@@ -98,8 +98,8 @@ impl Mover {
         const { assert!(size_of::<T>() > 0) };
         // SAFETY: a box of some bytes is the only pointer to an allocation of its type's layout. It is written back.
         unsafe {
-            let start = NonNull::new_unchecked(Box::into_raw(ptr::read(boxed)));
-            ptr::write(boxed, Box::from_raw(self.raw(start, Layout::new::<T>()).as_ptr()));
+            let start = Box::into_non_null(ptr::read(boxed));
+            ptr::write(boxed, Box::from_non_null(self.raw(start, Layout::new::<T>())));
         }
         boxed
     }

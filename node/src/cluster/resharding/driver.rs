@@ -129,7 +129,7 @@ impl Driver {
         }
         let answer = link.ask(request)?;
         // After a refusal the next connection logs in anew: the operator may have fixed the password.
-        self.link = Some(link).filter(|_| !matches!(answer, Answer::Refused(_)));
+        self.link = (!matches!(answer, Answer::Refused(_))).then_some(link);
         Ok(answer)
     }
 

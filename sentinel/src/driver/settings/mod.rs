@@ -322,7 +322,7 @@ impl Settings {
         if !words.len().is_multiple_of(4) {
             return Err("Wrong number of arguments in buffer limit configuration.".into());
         }
-        for group in words.chunks_exact(4) {
+        for group in words.as_chunks::<4>().0 {
             let bytes = |text: &str| memory(text.as_bytes()).and_then(|n| usize::try_from(n).ok());
             let limit = (|| {
                 let (hard_bytes, soft_bytes) = (bytes(group[1])?, bytes(group[2])?);

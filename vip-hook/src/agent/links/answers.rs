@@ -105,9 +105,9 @@ pub(crate) fn field<'a>(reply: &'a Value, name: &str) -> Result<&'a Value, Strin
     let is_it = |key: &Value| key.as_bytes() == Some(name.as_bytes());
     let found = match reply {
         Value::Map(pairs) => pairs.iter().find(|(key, _)| is_it(key)).map(|(_, value)| value),
-        other => other
-            .as_slice()
-            .and_then(|items| items.chunks_exact(2).find(|pair| is_it(&pair[0])).map(|pair| &pair[1])),
+        other => other.as_slice().and_then(|items| {
+            items.as_chunks::<2>().0.iter().find(|pair| is_it(&pair[0])).map(|pair| &pair[1])
+        }),
     };
     found.ok_or_else(|| format!("its reply to SENTINEL MASTER has no {name}"))
 }

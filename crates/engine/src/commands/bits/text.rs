@@ -119,8 +119,8 @@ fn count_ones(bytes: &[u8]) -> u64 {
 /// The offset of the first byte that differs from `byte`.
 fn first_unlike(bytes: &[u8], byte: u8) -> Option<usize> {
     const STRIDE: usize = 64;
-    let alike = |stride: &[u8]| stride.iter().fold(0, |seen, other| seen | (other ^ byte)) == 0;
-    let skipped = bytes.chunks_exact(STRIDE).take_while(|stride| alike(stride)).count() * STRIDE;
+    let alike = |stride: &[u8; STRIDE]| stride.iter().fold(0, |seen, other| seen | (other ^ byte)) == 0;
+    let skipped = bytes.as_chunks::<STRIDE>().0.iter().take_while(|stride| alike(stride)).count() * STRIDE;
     bytes[skipped..].iter().position(|other| *other != byte).map(|index| skipped + index)
 }
 

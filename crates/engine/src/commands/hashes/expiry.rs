@@ -303,7 +303,7 @@ pub(super) fn hsetex(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Hand
             return Ok(false);
         }
         hash.prepare_growth(pairs, limits);
-        for pair in pairs.chunks_exact(2) {
+        for pair in pairs.as_chunks::<2>().0 {
             if keeps_expiry {
                 hash.update(pair[0], pair[1], limits);
                 kept.push((pair, hash.expiry_ms(pair[0])));

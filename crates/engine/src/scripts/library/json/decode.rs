@@ -180,7 +180,7 @@ impl Reader<'_> {
 
     /// The character of one or two `\uXXXX` escapes, and their length.
     fn unicode(&self) -> Option<(char, usize)> {
-        let units = self.text[self.at..].chunks_exact(6).map_while(|escape| {
+        let units = self.text[self.at..].as_chunks::<6>().0.iter().map_while(|escape| {
             let mut digits = escape.strip_prefix(b"\\u")?.iter();
             digits.try_fold(0, |unit: u16, digit| Some(unit << 4 | char::from(*digit).to_digit(16)? as u16))
         });
