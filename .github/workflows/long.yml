@@ -17,7 +17,7 @@ jobs:
     outputs:
       names: ${{ steps.list.outputs.names }}
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       # The parts kubernetes-* are left out: the tests' Kubernetes needs control groups of version 1, and the runner has
@@ -43,12 +43,16 @@ jobs:
       # Nobody debugs this build.
       CARGO_PROFILE_DEV_DEBUG: "0"
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           # tests/released builds the released programs from the history.
           fetch-depth: 0
           persist-credentials: false
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v3
+      - uses: actions/setup-node@v7
+        with:
+          node-version: 26
+      - run: rustup update stable
       - run: cargo install --locked cargo-nextest
       # The tests make their hosts in user namespaces, which Ubuntu restricts.
       - run: sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
