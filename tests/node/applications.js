@@ -15,9 +15,8 @@ const applications = {
     const queue = new Queue("squares", { connection, streams: { events: { maxLen: 10 * JOBS } } });
     const events = new QueueEvents("squares", { connection, lastEventId: "0" });
     const results = [];
-    const done = new Promise((resolve) => {
-      events.on("completed", ({ returnvalue }) => results.push(returnvalue) === JOBS && resolve());
-    });
+    const { promise: done, resolve } = Promise.withResolvers();
+    events.on("completed", ({ returnvalue }) => results.push(returnvalue) === JOBS && resolve());
     const square = async ({ data: { n }, attemptsMade }) => {
       if (n % 100 === 2 && attemptsMade === 0) throw new Error("once");
       return n * n;
@@ -35,7 +34,7 @@ const applications = {
 
   async sessions() {
     const { RedisStore } = require("connect-redis");
-    const client = new Redis(connection);
+    const client = await require("redis").createClient({ socket: connection }).connect();
     const store = new RedisStore({ client, ttl: 600 });
     const server = require("express")()
       .use(require("express-session")({ store, secret: "test", resave: false, saveUninitialized: false }))

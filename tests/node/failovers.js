@@ -2,6 +2,7 @@
 //
 // One client object for the whole time; what it acknowledged is read back through it at the end.
 
+const { setTimeout: pause } = require("node:timers/promises");
 const Redis = require("ioredis");
 
 const [name, ...ports] = process.argv.slice(2);
@@ -26,7 +27,6 @@ const PREFIX = "{3560}write";
 
 let stop = false;
 process.stdin.on("end", () => (stop = true)).resume();
-const pause = (ms) => new Promise((done) => setTimeout(done, ms));
 
 async function main() {
   const acknowledged = [];
