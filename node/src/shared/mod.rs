@@ -6,6 +6,7 @@
 mod busy_script;
 mod client_memory;
 mod delivery;
+mod fairness;
 mod lock_priority;
 mod pause;
 
@@ -17,6 +18,7 @@ use std::time::Instant;
 use busy_script::BusyScript;
 use client_memory::ClientMemory;
 pub use delivery::{Delivered, note_output_overrun};
+use fairness::{FairGuard, Fairness, PATIENCE};
 use lock_priority::LockPriority;
 use parking_lot::{Mutex, MutexGuard};
 pub use pause::pause_over;
@@ -51,6 +53,7 @@ pub(crate) const MOST_OWNERS: usize = 8;
 #[derive(Debug)]
 pub struct Shared {
     core: Mutex<Core>,
+    fairness: Fairness,
     lock_priority: LockPriority,
     /// The second core, to which a slow script lends the engine.
     pub(crate) busy_script: BusyScript,
@@ -119,14 +122,7 @@ pub struct Core {
 pub struct Locked<'a> {
     // The panic guard, which is dropped first, so that after a panic nobody gets the lock before the process has ended.
     _vital: Vital,
-    core: MutexGuard<'a, Core>,
-}
-
-impl<'a> Locked<'a> {
-    #[inline]
-    fn new(core: MutexGuard<'a, Core>) -> Self {
-        Locked { _vital: Vital::new("a change under the engine's lock"), core }
-    }
+    core: FairGuard<'a, Core>,
 }
 
 impl Deref for Locked<'_> {
@@ -177,6 +173,7 @@ impl Shared {
         let aof = Aof::new(core.engine.figures.facts.persistence.file.figures.clone());
         Shared {
             core: Mutex::new(core),
+            fairness: Fairness::default(),
             lock_priority: LockPriority::default(),
             busy_script: BusyScript::default(),
             unix_acceptor: Mutex::default(),
@@ -205,12 +202,12 @@ impl Shared {
     /// Takes the engine's lock, for one batch and never across an `.await`.
     #[inline]
     pub fn lock(&self) -> Locked<'_> {
-        Locked::new(self.core.try_lock().unwrap_or_else(|| self.busy_script.wait_outside(&self.core)))
+        self.hold(self.core.try_lock().unwrap_or_else(|| self.wait(BusyScript::wait_outside)))
     }
 
     /// As [`Shared::lock`], but gives up at `deadline`. For threads that serve no clients.
     pub fn lock_until(&self, deadline: Instant) -> Option<Locked<'_>> {
-        self.core.try_lock_until(deadline).map(Locked::new)
+        self.fairness.insist(|| self.core.try_lock_until(deadline)).map(|core| self.hold(core))
     }
 
     /// Takes the engine's lock like [`Shared::lock`], but does not wait for the end of a slow script
@@ -219,7 +216,22 @@ impl Shared {
     #[inline]
     pub fn visit(&self) -> Locked<'_> {
         let core = self.core.try_lock().or_else(|| self.lock_priority.after_turn(|| self.core.try_lock()));
-        Locked::new(core.unwrap_or_else(|| self.busy_script.wait_inside(&self.core)))
+        self.hold(core.unwrap_or_else(|| self.wait(BusyScript::wait_inside)))
+    }
+
+    /// Waits for the engine's lock. If that takes long, or a script is busy, `wait_on` does the rest of the waiting.
+    #[cold]
+    fn wait<'a>(
+        &'a self,
+        wait_on: impl FnOnce(&'a BusyScript, &'a Mutex<Core>) -> MutexGuard<'a, Core>,
+    ) -> MutexGuard<'a, Core> {
+        let core = if self.busy_script.is_open() { None } else { self.core.try_lock_for(PATIENCE) };
+        core.unwrap_or_else(|| self.fairness.insist(|| wait_on(&self.busy_script, &self.core)))
+    }
+
+    #[inline]
+    fn hold<'a>(&'a self, core: MutexGuard<'a, Core>) -> Locked<'a> {
+        Locked { _vital: Vital::new("a change under the engine's lock"), core: self.fairness.hold(core) }
     }
 
     /// The certificates for an outgoing link, if `uses_tls`.
