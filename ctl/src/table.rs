@@ -21,7 +21,7 @@ pub fn narrow_table(headings: &[&str], rows: impl IntoIterator<Item = Vec<String
 
 fn laid_out(headings: &[&str], rows: impl IntoIterator<Item = Vec<String>>) -> Table {
     let mut table = Table::new();
-    table.load_preset(comfy_table::presets::NOTHING).set_header(headings);
+    table.load_style(comfy_table::presets::NOTHING).set_header(headings);
     table.add_rows(rows.into_iter().map(|row| row.iter().map(printable).collect::<Vec<_>>()));
     table.column_iter_mut().for_each(|column| _ = column.set_padding((0, 2)));
     table

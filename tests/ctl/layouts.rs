@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use futures_util::StreamExt;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use redoubt_lab::cluster::{self, key_in, slots_of};
 use redoubt_lab::server::{Server, ServerSpec};
 use redoubt_lab::{client, wait};

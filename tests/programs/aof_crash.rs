@@ -13,7 +13,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use redoubt_lab::binaries::Binaries;
 use redoubt_lab::client::{self, LONG_TIMEOUT};
 use redoubt_lab::process::Process;

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use redoubt_lab::bench::peers;
 use redoubt_lab::binaries::Binaries;
 use redoubt_lab::client::LONG_TIMEOUT;

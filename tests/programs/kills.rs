@@ -10,7 +10,7 @@ use std::time::Duration;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use parking_lot::Mutex;
-use rand::Rng;
+use rand::RngExt;
 use redoubt_insync::CopyId;
 use redoubt_lab::binaries::Binaries;
 use redoubt_lab::cluster::{self, Cluster};

@@ -3,7 +3,7 @@
 use std::cmp::Ordering;
 use std::fmt;
 
-use rand::Rng;
+use rand::{Rng, RngExt};
 
 /// The length of an id, in characters.
 pub const ID_LEN: usize = 40;

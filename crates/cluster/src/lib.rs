@@ -79,7 +79,7 @@ use id::NodeId;
 use members::{Key, Members, Node};
 use message::{Message, Text};
 use nodes_conf::NodesConf;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_xoshiro::Xoshiro256PlusPlus;
 use redoubt_wire::log::{Level, LogLine};
 use redoubt_wire::slot_set::SlotSet;

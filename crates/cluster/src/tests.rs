@@ -1,7 +1,7 @@
 //! Tests of the state machine, one node at a time: its replies to clients, and how it handles nonsensical messages.
 
 use proptest::prelude::*;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use redoubt_wire::resp::reply::{Protocol, Reply};
 
 use super::message::{Body, Extension, Flags, Gossip, Header, Heartbeat, Marks, Refusal};

@@ -8,7 +8,7 @@
 
 use std::cell::Cell;
 
-use rand::{RngCore, SeedableRng};
+use rand::{Rng, SeedableRng};
 use rand_xoshiro::Xoshiro256PlusPlus;
 use redoubt_keyspace::object::Object;
 

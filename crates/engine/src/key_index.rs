@@ -31,7 +31,7 @@ const CACHER_BYTES: usize = 12;
 pub type Ticket = u64;
 
 /// Clients that have a key cached, ordered by id.
-pub type Cachers = SmallVec<[ClientId; 2]>;
+pub type Cachers = SmallVec<ClientId, 2>;
 
 /// The clients to notify of changes, by key.
 #[derive(Debug, Default)]

@@ -141,7 +141,7 @@ impl Engine {
     /// An empty database with its directives, whose every random choice follows from `seed`.
     /// `ticks` reads a monotonic counter in ns.
     pub fn new(config: Config, seed: u64, ticks: fn() -> u64) -> Self {
-        use rand::RngCore;
+        use rand::Rng;
         let mut rng = Xoshiro256PlusPlus::seed_from_u64(seed);
         let hash_seed = [rng.next_u64(), rng.next_u64(), rng.next_u64(), rng.next_u64()];
         let databases = config.databases as usize;

@@ -3,7 +3,7 @@
 //!
 //! Source of the rules: "Key eviction" in the documentation, sections on LRU and LFU.
 
-use rand::RngCore;
+use rand::Rng;
 use redoubt_persist::rdb::KeyMeta;
 
 use super::Engine;

@@ -16,7 +16,7 @@ pub struct Queued {
     /// The queued command's row in the command table.
     pub command: &'static Command,
     bytes: Box<[u8]>,
-    ends: SmallVec<[u32; 6]>,
+    ends: SmallVec<u32, 6>,
 }
 
 impl Queued {
@@ -32,7 +32,7 @@ impl Queued {
     }
 
     /// The arguments, the command's name first.
-    pub fn args(&self) -> SmallVec<[&[u8]; 8]> {
+    pub fn args(&self) -> SmallVec<&[u8], 8> {
         let mut start = 0;
         self.ends
             .iter()

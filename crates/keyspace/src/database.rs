@@ -24,7 +24,7 @@
 //! a snapshot's walk find them.
 
 use ahash::RandomState;
-use rand::{Rng, RngCore};
+use rand::{Rng, RngExt};
 use redoubt_values::bytes::hash_of;
 use redoubt_wire::slot_set::SlotSet;
 use redoubt_wire::slots::{SLOT_COUNT, key_slot};
@@ -433,7 +433,7 @@ impl Database {
 
     /// A cursor from which [`Database::sample_expiring`] gives a random sample. A random number would not do: in a slot
     /// without such keys, it always leads to the first bucket of the next one.
-    pub fn random_expiring_cursor(&self, rng: &mut impl RngCore) -> u64 {
+    pub fn random_expiring_cursor(&self, rng: &mut impl Rng) -> u64 {
         let Tables::BySlot(slots) = &self.tables else { return rng.next_u64() };
         let found = slots.random(rng).and_then(|slot| slots.next_expiring(slot));
         let slot = found.or_else(|| slots.next_expiring(0)).map_or(0, |(slot, _)| slot);
@@ -441,19 +441,19 @@ impl Database {
     }
 
     /// A random object; `None` if the database has none.
-    pub fn random(&self, rng: &mut impl RngCore) -> Option<&Object> {
+    pub fn random(&self, rng: &mut impl Rng) -> Option<&Object> {
         self.random_table(rng)?.random(rng)
     }
 
     /// Hands a few random objects to `f`, at least one if the database has any.
-    pub fn sample(&self, rng: &mut impl RngCore, f: impl FnMut(&Object)) {
+    pub fn sample(&self, rng: &mut impl Rng, f: impl FnMut(&Object)) {
         if let Some(table) = self.random_table(rng) {
             table.sample(rng, f);
         }
     }
 
     /// A table that is not hidden, drawn by its number of keys.
-    fn random_table(&self, rng: &mut impl RngCore) -> Option<&Table> {
+    fn random_table(&self, rng: &mut impl Rng) -> Option<&Table> {
         match &self.tables {
             Tables::One(table) => Some(table),
             Tables::BySlot(slots) => slots.tables.get(slots.random(rng)?),
@@ -527,7 +527,7 @@ impl Slots {
     }
 
     /// A slot that is not hidden, drawn by its number of keys.
-    fn random(&self, rng: &mut impl RngCore) -> Option<usize> {
+    fn random(&self, rng: &mut impl Rng) -> Option<usize> {
         let keys = self.counts.total();
         (keys > 0).then(|| self.counts.slot_at(rng.random_range(0..keys))).flatten()
     }

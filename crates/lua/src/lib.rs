@@ -25,6 +25,6 @@ mod tests {
         let mut files = Vec::from_iter(folder.map(|entry| entry.unwrap().path()));
         files.sort();
         let all = Vec::from_iter(files.iter().flat_map(|file| std::fs::read(file).unwrap()));
-        assert_eq!(format!("{:x}", Sha256::digest(all)), RELEASED, "a change belongs into a patch");
+        assert_eq!(hex::encode(Sha256::digest(all)), RELEASED, "a change belongs into a patch");
     }
 }

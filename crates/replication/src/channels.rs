@@ -18,7 +18,7 @@
 //! To the feed the second connection is one more replica, which wants only a snapshot. Tickets are random, so that one
 //! from another run or another node matches no replica.
 
-use rand::Rng;
+use rand::RngExt;
 use redoubt_wire::log::Level;
 use redoubt_wire::resp::number::parse_integer;
 

@@ -17,7 +17,7 @@ mod replica;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use rand::RngCore;
+use rand::Rng;
 use rand::rngs::StdRng;
 use redoubt_insync::{CopyId, Member, Settings, Terms};
 use redoubt_wire::log::{Level, LogLine};

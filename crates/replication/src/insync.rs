@@ -10,7 +10,7 @@
 //! `SITE` is left out if it equals `ZONE`. A replica with a site also says `capa site:<name>`, since it sends no receipt during a
 //! full synchronisation. With a serving site, a beat has `TIME <ms since 1970>` too.
 
-use rand::RngCore;
+use rand::Rng;
 use redoubt_insync::{CopyId, Facts, Link, Member, Receipt};
 use redoubt_wire::log::Level;
 use smallvec::SmallVec;
@@ -59,7 +59,7 @@ impl Feed {
             self.lineage.renew(&mut self.rng);
             self.create_backlog();
         }
-        let mut links = SmallVec::<[Link<'_>; 4]>::new();
+        let mut links = SmallVec::<Link<'_>, 4>::new();
         let may_join = |options: &ReplicaOptions| !options.is_second() && !options.is_archiver;
         for replica in self.replicas.values_mut().filter(|replica| may_join(&replica.options)) {
             if replica.address.is_none() && !replica.is_online() {

@@ -12,7 +12,7 @@
 
 use std::fmt;
 
-use rand::RngCore;
+use rand::Rng;
 
 use super::backlog::Backlog;
 
@@ -31,7 +31,7 @@ impl ReplId {
     pub const NONE: ReplId = ReplId([b'0'; REPLID_LEN]);
 
     /// Generates a random replication id.
-    pub fn random(rng: &mut impl RngCore) -> ReplId {
+    pub fn random(rng: &mut impl Rng) -> ReplId {
         ReplId(random_hex(rng))
     }
 
@@ -65,7 +65,7 @@ impl fmt::Debug for ReplId {
 }
 
 /// Forty random hexadecimal digits, for ids and for the marks that end a streamed payload.
-pub fn random_hex(rng: &mut impl RngCore) -> [u8; REPLID_LEN] {
+pub fn random_hex(rng: &mut impl Rng) -> [u8; REPLID_LEN] {
     let mut raw = [0; REPLID_LEN];
     rng.fill_bytes(&mut raw);
     raw.map(|byte| b"0123456789abcdef"[usize::from(byte & 15)])
@@ -104,7 +104,7 @@ pub enum Mismatch {
 
 impl Lineage {
     /// Starts a new replication history at offset zero.
-    pub fn new(rng: &mut impl RngCore) -> Lineage {
+    pub fn new(rng: &mut impl Rng) -> Lineage {
         Lineage::at(ReplId::random(rng), 0, false)
     }
 
@@ -239,7 +239,7 @@ impl Lineage {
 
     /// Starts a new replication history on promotion, which shares everything up to the current offset with the old
     /// one.
-    pub fn shift(&mut self, rng: &mut impl RngCore) {
+    pub fn shift(&mut self, rng: &mut impl Rng) {
         self.rename(ReplId::random(rng));
         self.told = false;
     }
@@ -281,7 +281,7 @@ impl Lineage {
     }
 
     /// Starts a new history that shares nothing with the old one. The offset is kept, as it only ever grows.
-    pub fn renew(&mut self, rng: &mut impl RngCore) {
+    pub fn renew(&mut self, rng: &mut impl Rng) {
         self.replid = ReplId::random(rng);
         self.second = None;
         self.formers.clear();

@@ -23,7 +23,7 @@ pub enum StreamError {
 #[derive(Debug)]
 pub struct StreamCommand<'a> {
     /// The command's name and arguments; never empty.
-    pub args: SmallVec<[&'a [u8]; 8]>,
+    pub args: SmallVec<&'a [u8], 8>,
     /// The database that the command applies to (meaningful for commands that have one).
     pub db: u32,
     /// The database that is selected after the command.

@@ -8,7 +8,7 @@ mod expiring;
 mod tests;
 
 use expiring::Expiring;
-use rand::Rng;
+use rand::{Rng, RngExt};
 
 use super::entry::{Entry, Needle, all_distinct};
 use super::hash_trie::{Fields, HashTrie, Shape};

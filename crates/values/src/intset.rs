@@ -10,7 +10,7 @@
 #[cfg(test)]
 mod tests;
 
-use rand::Rng;
+use rand::{Rng, RngExt};
 
 use super::Corrupt;
 use super::thin::{Head, Thin};

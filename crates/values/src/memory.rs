@@ -291,7 +291,7 @@ pub fn allocator_figures() -> Result<AllocatorFigures, tikv_jemalloc_ctl::Error>
 pub const LOOK_AHEAD: usize = 16;
 
 /// The state that each of the jointly prefetched lookups keeps between two steps.
-pub type Ahead<T> = smallvec::SmallVec<[T; LOOK_AHEAD]>;
+pub type Ahead<T> = smallvec::SmallVec<T, LOOK_AHEAD>;
 
 /// Prefetches all cache lines of `value`, up to a page of them.
 #[inline]

@@ -6,7 +6,7 @@
 #[cfg(test)]
 mod tests;
 
-use rand::Rng;
+use rand::{Rng, RngExt};
 
 use super::entry::{Entry, Needle, all_distinct};
 use super::hash_trie::{HashTrie, Members, Shape};

@@ -157,7 +157,7 @@ pub struct Passwords {
 
 /// 256 random bits, as hexadecimal digits.
 pub fn secret() -> String {
-    joined(rand::random::<[u8; 32]>().map(|byte| format!("{byte:02x}")), "")
+    hex::encode(rand::random::<[u8; 32]>())
 }
 
 /// Whether a name is safe as a folder's name, in a directive and in a command.

@@ -9,8 +9,8 @@ use std::fmt;
 use std::time::Duration;
 
 use nix::sys::signal::Signal;
-use rand::Rng;
 use rand::seq::SliceRandom;
+use rand::{Rng, RngExt};
 use tokio::task::JoinSet;
 
 use super::busy;

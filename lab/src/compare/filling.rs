@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_util::future::try_join_all;
 use rand::distr::Alphanumeric;
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use redoubt_wire::resp::value::encode_command;
 use redoubt_wire::slots::key_slot;
 use serde::{Deserialize, Serialize};

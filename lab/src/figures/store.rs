@@ -59,7 +59,7 @@ impl Origin {
         Ok(Origin {
             version: Vec::from_iter(parts.filter(|part| !part.starts_with("speaks"))).join(" ("),
             machine: format!("{} with {} cores", machine.cpu, machine.cores),
-            checksum: format!("{:x}", hash.finalize()),
+            checksum: hex::encode(hash.finalize()),
         })
     }
 }

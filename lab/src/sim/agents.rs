@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_xoshiro::Xoshiro256PlusPlus;
 use redoubt_sentinel::core::timers::Ms;
 use redoubt_wire::resp::value::Value;

@@ -4,7 +4,7 @@
 //! damaged or lose synced writes, or a master meets a fault of its disk while it has no replica. The rounds of `sick_hosts` come in between.
 
 use rand::seq::{IndexedRandom, SliceRandom};
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_xoshiro::Xoshiro256PlusPlus;
 use redoubt_insync::Sickness;
 use redoubt_insync::plan::PATIENCE_MS;

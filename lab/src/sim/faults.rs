@@ -4,7 +4,7 @@
 //! ends after a time of its own. In most runs at most half of the Sentinels are missing at a time, since a deployment
 //! without a majority only waits.
 
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_xoshiro::Xoshiro256PlusPlus;
 use redoubt_insync::Sickness;
 

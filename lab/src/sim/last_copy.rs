@@ -13,7 +13,7 @@
 //! - A person has declared a restore, or Sentinels have promoted that master or another.
 //! - The order to follow comes from a redis-sentinel, or a Sentinel sent it before it saw the replica hold back.
 
-use rand::Rng;
+use rand::RngExt;
 use redoubt_insync::replace::{Bond, Master, Overlap, Own, Tenure, Verdict, decide};
 
 use super::checks::Rule;

@@ -4,7 +4,7 @@
 //! person and without a lost write. At last all members but one lose theirs while that one is away. No node may then begin
 //! to serve, neither before nor after its return.
 
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::SliceRandom;
 use redoubt_insync::{CopyId, Member, Terms};
 use redoubt_sentinel::core::StateLine;

@@ -7,7 +7,7 @@
 
 use std::collections::VecDeque;
 
-use rand::Rng;
+use rand::RngExt;
 use redoubt_sentinel::core::link::ConnId;
 use redoubt_sentinel::core::value::Value;
 /// A machine with one process. Sentinels come first, then the nodes.

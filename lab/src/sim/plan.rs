@@ -1,6 +1,6 @@
 //! The plan of a run: the deployment, its settings, its network, and its faults. All of it follows from the seed.
 
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_xoshiro::Xoshiro256PlusPlus;
 use redoubt_insync::{Mistake, Settings, Site};
 use redoubt_planted::Planted;

@@ -6,7 +6,7 @@
 
 use std::collections::VecDeque;
 
-use rand::Rng;
+use rand::RngExt;
 
 use super::insync::Store;
 use super::node::{Life, Node};

@@ -7,7 +7,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use rand::Rng;
+use rand::RngExt;
 use redoubt_planted::Planted;
 use redoubt_sentinel::core::config::Config;
 use redoubt_sentinel::core::configuration::WRITE_PATIENCE_MS;

@@ -2,7 +2,7 @@
 //!
 //! A host's kernel answers while the routes to it are open, also if its process is stopped or gone.
 
-use rand::Rng;
+use rand::RngExt;
 use redoubt_sentinel::core::Input;
 use redoubt_sentinel::core::timers::Ms;
 

@@ -4,7 +4,7 @@
 //! history. Then the line is cut. The serving site has to go on by itself, also through a failover, and the standby must not.
 //! At last the operator may force a takeover, after which the old site has to follow, and to keep the writes that only it has.
 
-use rand::Rng;
+use rand::RngExt;
 use redoubt_insync::Settings;
 
 use super::checks::Rule;

@@ -111,7 +111,7 @@ impl<S: Socket> Connection<S> {
         let first = replies.position();
         let mut answered = 0;
         let mut done = 0;
-        let mut removals = SmallVec::<[Removal; 2]>::new();
+        let mut removals = SmallVec::<Removal, 2>::new();
         while done < COMMANDS_PER_TURN {
             if pipeline.is_empty() {
                 limits.authenticated = batch.may_command();

@@ -113,7 +113,7 @@ impl Command {
         }
     }
 
-    fn args(&self) -> SmallVec<[&[u8]; 8]> {
+    fn args(&self) -> SmallVec<&[u8], 8> {
         let starts = std::iter::once(0).chain(self.ends.iter().copied());
         starts.zip(&self.ends).map(|(start, end)| &self.bytes[start..*end]).collect()
     }

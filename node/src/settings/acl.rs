@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::sync::{Mutex, PoisonError};
 
-use rand::RngCore;
+use rand::Rng;
 use redoubt_engine::acl::{all_channels, requirepass};
 use redoubt_engine::config::Config;
 use redoubt_engine::session::ClientId;

@@ -17,7 +17,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use redoubt_values::memory;
 use redoubt_values::memory::CountingAllocator;
 

@@ -1,6 +1,6 @@
 //! Random commands on sorted sets and geo indexes.
 
-use rand::Rng;
+use rand::RngExt;
 
 use crate::dice::Dice;
 

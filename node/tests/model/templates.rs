@@ -3,7 +3,7 @@
 //! A type is a row of [`TYPES`]: commands whose arguments are drawn from few keys, elements and numbers, so that they
 //! collide.
 
-use rand::Rng;
+use rand::RngExt;
 
 use crate::dice::{Dice, Words};
 

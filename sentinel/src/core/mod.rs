@@ -76,7 +76,7 @@ pub use events::{Level, format_directive};
 use link::{Channel, ConnId, Link, LinkKey};
 use model::{Addr, Master, MasterId, Role, Target};
 pub use persist::{SLOWEST_WRITE_MS, StateLine};
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_xoshiro::Xoshiro256PlusPlus;
 use redoubt_wire::resp::reply::Protocol;
 pub use scripts::{JobId, ScriptCall, ScriptEnd, ScriptKind};

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use rand::Rng;
 use rand::seq::IndexedRandom;
+use rand::{Rng, RngExt};
 use redoubt_lab::compare::damage::Harm;
 use tokio::time::sleep;
 

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use redoubt_lab::compare::results::Mode;
 use redoubt_lab::compare::rig::{End, Rig};
 use redoubt_lab::{client, wait};

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use redoubt_lab::compare::results::Mode;
 use redoubt_lab::compare::rig::Rig;
 use redoubt_lab::server::ServerSpec;

@@ -9,7 +9,7 @@ mod tests;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_xoshiro::Xoshiro256PlusPlus;
 use redoubt_replication::stamps::{Stamp, Stamper, TICK_MS};
 use redoubt_wire::resp::request::{Limits, Parsed, RequestParser};

@@ -10,7 +10,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use rand::Rng;
+use rand::RngExt;
 
 use super::note::{Held, Note, Probe, ShardRecord, Verb};
 use crate::id::NodeId;

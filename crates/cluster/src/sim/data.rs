@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use rand::Rng;
+use rand::RngExt;
 use redoubt_insync::replace::{Bond, Master, Objection, Overlap, Own, Tenure, Verdict, decide};
 use redoubt_wire::slot_set::SlotSet;
 

@@ -1,6 +1,6 @@
 //! The faults of a simulated run, and the operators' commands during it.
 
-use rand::Rng;
+use rand::RngExt;
 
 use super::Outcome;
 use super::plan::Plan;

@@ -3,7 +3,7 @@
 use std::fmt::Write;
 use std::ops::Range;
 
-use rand::Rng;
+use rand::RngExt;
 use rand_xoshiro::Xoshiro256PlusPlus;
 use redoubt_wire::slots::SLOT_COUNT;
 

@@ -3,7 +3,7 @@
 //! A host that runs on files which are not its own is an *impostor*. Its own files are kept, as on a volume that was not mounted, and
 //! come back later: so all can agree in the end without an operator.
 
-use rand::Rng;
+use rand::RngExt;
 use redoubt_wire::slot_set::SlotSet;
 
 use super::data::Data;

@@ -1,6 +1,6 @@
 //! Sick hosts, on which the bus runs while the disk or the engine does not, and stories of them without in-sync sets.
 
-use rand::Rng;
+use rand::RngExt;
 
 use super::machine::Machine;
 use super::plan::Plan;

@@ -16,7 +16,7 @@ use crate::error::{CommandError, Handled};
 use crate::session::Session;
 use crate::transaction::Queued;
 
-type Keys<'a> = SmallVec<[&'a [u8]; 8]>;
+type Keys<'a> = SmallVec<&'a [u8], 8>;
 
 impl Engine {
     /// Refuses a command that another node must serve. `flags` are the command flags that apply to this call.
@@ -206,7 +206,7 @@ fn gather_keys<'a>(command: &Command, args: &[&'a [u8]], keys: &mut Keys<'a>) {
         // CLUSTERSCAN is routed by its cursor, except for the initial cursor `0`, which names no slot.
         "clusterscan" if args[1] != b"0" => keys.push(args[1]),
         "spublish" => keys.push(args[1]),
-        "ssubscribe" | "sunsubscribe" => keys.extend_from_slice(&args[1..]),
+        "ssubscribe" | "sunsubscribe" => keys.extend_from_slice_copy(&args[1..]),
         _ => keys.extend(command.spec.keys_of(args).into_iter().flatten().map(|key| args[key.position])),
     }
 }

@@ -351,7 +351,8 @@ impl Engine {
         most: usize,
         mut kept: Option<&mut Keyspace>,
     ) -> usize {
-        let keys = self.dataset.keyspace.table(db).stored_keys(slot, most, rand::Rng::random(&mut self.rng));
+        let keys =
+            self.dataset.keyspace.table(db).stored_keys(slot, most, rand::RngExt::random(&mut self.rng));
         for key in &keys {
             let Some(object) = self.dataset.keyspace.remove(db, key) else { continue };
             match &mut kept {

@@ -2,7 +2,7 @@
 
 mod expiry;
 
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_xoshiro::Xoshiro256PlusPlus;
 use redoubt_keyspace::object::{Object, Value};
 use redoubt_values::{Entry, Hash, HashLimits};

@@ -270,7 +270,7 @@ fn pfdebug(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
 /// PFSELFTEST: compares both encodings with each other and the estimate with the true count. It blocks all other
 /// clients, so it adds a hundred thousand elements, not Redis's ten million.
 fn pfselftest(cx: &mut Cx<'_>, _args: &[&[u8]], reply: &mut Reply) -> Handled {
-    use rand_xoshiro::rand_core::RngCore;
+    use rand_xoshiro::rand_core::Rng;
     let failed = |what: String| CommandError::new(format!("ERR TESTFAILED {what}"));
     let mut dense = Sketch::new();
     dense.make_dense().map_err(|_| CORRUPT)?;

@@ -1,7 +1,5 @@
 //! Finds the keys of calls that no key spec can describe, by parsing their arguments.
 
-use smallvec::smallvec;
-
 use super::args::is;
 use super::keys::{KeyFlags, KeyRef, Keys};
 
@@ -15,14 +13,14 @@ pub(super) fn set_keys(words: &[&[u8]]) -> Keys {
     } else {
         KeyFlags::OW
     };
-    smallvec![KeyRef { position: 1, flags: access.with(KeyFlags::UPDATE) }]
+    [KeyRef { position: 1, flags: access.with(KeyFlags::UPDATE) }].into()
 }
 
 /// The key of DELEX, whose value is read only for a comparison.
 pub(super) fn delex_keys(words: &[&[u8]]) -> Keys {
     let compares = words.get(2).is_some_and(|word| is_comparison(word));
     let access = if compares { KeyFlags::RW } else { KeyFlags::RM };
-    smallvec![KeyRef { position: 1, flags: access.with(KeyFlags::DELETE) }]
+    [KeyRef { position: 1, flags: access.with(KeyFlags::DELETE) }].into()
 }
 
 fn is_comparison(word: &[u8]) -> bool {
@@ -52,7 +50,7 @@ pub(super) fn sort_keys(words: &[&[u8]]) -> Keys {
 
 /// The key of SORT_RO. The keys that BY and GET read depend on the data.
 pub(super) fn sort_ro_keys(_words: &[&[u8]]) -> Keys {
-    smallvec![KeyRef { position: 1, flags: KeyFlags::RO.with(KeyFlags::ACCESS) }]
+    [KeyRef { position: 1, flags: KeyFlags::RO.with(KeyFlags::ACCESS) }].into()
 }
 
 /// The keys of MIGRATE: its third argument or, if that is empty, all arguments after the option KEYS.

@@ -1,6 +1,6 @@
 //! LOLWUT: a random picture, and the version. The picture shows the wall of a redoubt.
 
-use rand::Rng;
+use rand::RngExt;
 use redoubt_wire::REDIS_VERSION;
 use redoubt_wire::resp::reply::Reply;
 

@@ -1,6 +1,6 @@
 //! Set commands. Those that combine several sets are in `combine`.
 
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_xoshiro::Xoshiro256PlusPlus;
 use redoubt_keyspace::object::{Object, Value};
 use redoubt_values::{Entry, Set, SetLimits};

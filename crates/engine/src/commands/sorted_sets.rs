@@ -197,7 +197,7 @@ pub(super) fn zadd(cx: &mut Cx<'_>, args: &[&[u8]], add: bool, reply: &mut Reply
         return Err(SYNTAX);
     }
     options.check(pairs.len() / 2)?;
-    let (words, mut pairs) = (pairs, SmallVec::<[(f64, &[u8]); 4]>::new());
+    let (words, mut pairs) = (pairs, SmallVec::<(f64, &[u8]), 4>::new());
     for pair in words.as_chunks::<2>().0 {
         pairs.push((float(pair[0])?, pair[1]));
     }

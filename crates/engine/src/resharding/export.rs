@@ -223,7 +223,7 @@ impl Engine {
     fn sort_effect(&mut self, db: usize, args: &[&[u8]]) {
         let Ok(command) = COMMANDS.resolve_of_master(args) else { return };
         let keys = command.spec.keys_of(args).unwrap_or_default();
-        let mut named: SmallVec<[(usize, &[u8]); 8]> =
+        let mut named: SmallVec<(usize, &[u8]), 8> =
             keys.iter().map(|key| (db, args[key.position])).collect();
         if let Some(target) = target_db(command.spec.name, args)
             && let Some((_, key)) = named.pop()
@@ -236,7 +236,7 @@ impl Engine {
         let limit = self.settings.config.client_output_buffer_limit.replica.hard_bytes;
         let mut overrun = Vec::new();
         for (name, export) in &mut self.resharding.exports {
-            let sent: SmallVec<[(usize, &[u8]); 8]> =
+            let sent: SmallVec<(usize, &[u8]), 8> =
                 named.iter().copied().filter(|(db, key)| export.has_sent(keyspace, *db, key)).collect();
             // SORT reads keys that it does not name, so the target cannot replay it.
             if sent.len() < named.len() || command.spec.name == "sort" {

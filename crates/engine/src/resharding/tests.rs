@@ -1,7 +1,7 @@
 //! Tests of an export and an import between two engines, without the migration protocol.
 
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_xoshiro::Xoshiro256PlusPlus;
 use redoubt_keyspace::Keyspace;
 use redoubt_keyspace::database::Layout;

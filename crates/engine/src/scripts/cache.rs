@@ -164,7 +164,7 @@ impl Engine {
         let index = match self.scripts.cache.by_body.get(body) {
             Some(index) => *index,
             None => {
-                let (seed, limit) = (rand::RngCore::next_u64(&mut self.rng), self.lua_limit());
+                let (seed, limit) = (rand::Rng::next_u64(&mut self.rng), self.lua_limit());
                 self.figures.stats.evicted_scripts += self.scripts.cache.make_room() as u64;
                 self.scripts.cache.add(body, seed, limit)?
             }

@@ -95,7 +95,7 @@ impl Libraries {
 
     /// The function of this name, in any case.
     pub fn function(&self, name: &[u8]) -> Option<&Arc<Function>> {
-        let mut name = SmallVec::<[u8; 64]>::from_slice(name);
+        let mut name = SmallVec::<u8, 64>::from(name);
         name.make_ascii_lowercase();
         self.functions.get(&name[..])
     }
@@ -137,9 +137,8 @@ impl Libraries {
     /// released.
     fn build(&mut self, engine: &mut Engine, source: &[u8], into: &mut Vec<Library>) -> Result<(), String> {
         let (name, code) = library_name(source)?;
-        let vm = self
-            .vm
-            .get_or_insert_with(|| Vm::new(Family::Functions, rand::RngCore::next_u64(&mut engine.rng)));
+        let vm =
+            self.vm.get_or_insert_with(|| Vm::new(Family::Functions, rand::Rng::next_u64(&mut engine.rng)));
         let deadline_ns =
             if engine.running.is_repeating() { u64::MAX } else { (engine.driver.ticks)() + LOAD_NS };
         let mut functions = BTreeMap::new();

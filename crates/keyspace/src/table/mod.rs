@@ -405,7 +405,7 @@ impl Table {
         }
         let old = new - self.split_bit();
         self.prefetch_chain(old);
-        let mut both = smallvec::SmallVec::<[Loose; 32]>::new();
+        let mut both = smallvec::SmallVec::<Loose, 32>::new();
         self.drain(old, |loose| both.push(loose));
         for loose in both {
             let index = self.index_of(self.hash(loose.object.key()));
@@ -426,7 +426,7 @@ impl Table {
     /// Removes the last bucket, and merges its objects back into the bucket that it was split from.
     fn shrink(&mut self) {
         let last = self.segments.len() - 1;
-        let mut moved = smallvec::SmallVec::<[Loose; 32]>::new();
+        let mut moved = smallvec::SmallVec::<Loose, 32>::new();
         self.drain(last, |loose| moved.push(loose));
         let target = last - self.split_bit();
         for loose in moved {

@@ -23,7 +23,7 @@ pub(super) const SEGMENT_BUCKETS: usize = 1024;
 /// A sequence of buckets that grows and shrinks at its end.
 pub(super) struct Segments {
     /// The pointers to the segments. A small table's only one is stored inline, which saves its lookups a cache miss.
-    directory: SmallVec<[NonNull<Bucket>; 1]>,
+    directory: SmallVec<NonNull<Bucket>, 1>,
     first_capacity: usize,
     len: usize,
 }

@@ -7,7 +7,7 @@
 
 #![allow(unsafe_code)]
 
-use rand::{Rng, RngCore};
+use rand::{Rng, RngExt};
 use redoubt_values::Mover;
 use redoubt_values::steps::step;
 
@@ -136,7 +136,7 @@ impl Table {
     }
 
     /// A random object: first a bucket is drawn by hash, then one of its slots; `None` if the table is empty.
-    pub fn random(&self, rng: &mut impl RngCore) -> Option<&Object> {
+    pub fn random(&self, rng: &mut impl Rng) -> Option<&Object> {
         let index = self.random_bucket(rng)?;
         // SAFETY: `self` is borrowed, which the result extends, and the slot is occupied.
         unsafe {
@@ -148,7 +148,7 @@ impl Table {
 
     /// Hands the objects of a random bucket to `f`, at least one unless the table is empty. Their hashes have made them
     /// neighbours, so they are a random sample, and the processor loads them together.
-    pub fn sample(&self, rng: &mut impl RngCore, f: impl FnMut(&Object)) {
+    pub fn sample(&self, rng: &mut impl Rng, f: impl FnMut(&Object)) {
         if let Some(index) = self.random_bucket(rng) {
             self.prefetch_chain(index);
             self.visit(index, Bucket::occupied, f);
@@ -156,7 +156,7 @@ impl Table {
     }
 
     /// The index of a bucket that has objects, drawn by hash.
-    fn random_bucket(&self, rng: &mut impl RngCore) -> Option<usize> {
+    fn random_bucket(&self, rng: &mut impl Rng) -> Option<usize> {
         if self.is_empty() {
             return None;
         }

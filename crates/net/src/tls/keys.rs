@@ -1,7 +1,7 @@
 //! Private keys in every form that OpenSSL writes: PKCS #8, PKCS #1 and SEC 1, each with or without a passphrase.
 
 use cbc::cipher::block_padding::Pkcs7;
-use cbc::cipher::{BlockCipher, BlockDecryptMut, KeyInit, KeyIvInit};
+use cbc::cipher::{BlockCipherDecrypt, BlockModeDecrypt, KeyInit, KeyIvInit};
 use md5::{Digest, Md5};
 use pem::Pem;
 use pkcs8::pkcs5::pbes2::Kdf;
@@ -48,7 +48,7 @@ pub(super) fn decode(
         || file.error(format!("cannot be decrypted with the passphrase in {directive}-pass. Correct that"));
     let der = if block.tag() == "ENCRYPTED PRIVATE KEY" {
         let encrypted =
-            pkcs8::EncryptedPrivateKeyInfo::try_from(block.contents()).map_err(|_| unsupported())?;
+            pkcs8::EncryptedPrivateKeyInfoRef::try_from(block.contents()).map_err(|_| unsupported())?;
         let rounds = encrypted.encryption_algorithm.pbes2().and_then(|scheme| rounds(&scheme.kdf));
         if rounds.ok_or_else(unsupported)? > most_rounds {
             return Err(file.error(format!(
@@ -75,7 +75,7 @@ pub(super) fn decode(
 }
 
 /// The work that a key's file asks for; `None` if its numbers make no sense. A round of scrypt also takes 32 bytes of memory.
-fn rounds(derivation: &Kdf<'_>) -> Option<u64> {
+fn rounds(derivation: &Kdf) -> Option<u64> {
     match derivation {
         Kdf::Pbkdf2(it) => Some(it.iteration_count.into()),
         Kdf::Scrypt(it) if it.cost_parameter.is_power_of_two() => Some(
@@ -106,10 +106,6 @@ fn decrypt_traditional(block: &Pem, header: &str, passphrase: &[u8]) -> Option<O
     })
 }
 
-fn decrypt<C: BlockCipher + BlockDecryptMut + KeyInit>(
-    key: &[u8],
-    iv: &[u8],
-    bytes: &[u8],
-) -> Option<Vec<u8>> {
-    cbc::Decryptor::<C>::new_from_slices(key, iv).ok()?.decrypt_padded_vec_mut::<Pkcs7>(bytes).ok()
+fn decrypt<C: BlockCipherDecrypt + KeyInit>(key: &[u8], iv: &[u8], bytes: &[u8]) -> Option<Vec<u8>> {
+    cbc::Decryptor::<C>::new_from_slices(key, iv).ok()?.decrypt_padded_vec::<Pkcs7>(bytes).ok()
 }

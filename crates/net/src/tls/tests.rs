@@ -295,7 +295,7 @@ fn with_openssl_a_key_that_asks_for_a_terabyte_to_decrypt_is_refused() {
     files.issue("node", "ca", EC, "");
     let seed = include_bytes!("../../../../fuzz/seeds/tls_key/scrypt");
     for (cost, cause) in [(1 << 33, "rounds to decrypt"), (0, "not supported")] {
-        let mut key = pkcs8::EncryptedPrivateKeyInfo::try_from(&seed[..]).unwrap();
+        let mut key = pkcs8::EncryptedPrivateKeyInfoRef::try_from(&seed[..]).unwrap();
         let mut scheme = key.encryption_algorithm.pbes2().unwrap().clone();
         let pkcs8::pkcs5::pbes2::Kdf::Scrypt(scrypt) = &mut scheme.kdf else { panic!("another kind of key") };
         scrypt.cost_parameter = cost;

@@ -40,7 +40,7 @@ pub const ARGUMENT_MAX: u64 = 512 << 20;
 const KEPT_SPANS: usize = 4096;
 
 /// The arguments of a command, its name first.
-pub type Args<'a> = SmallVec<[&'a [u8]; 8]>;
+pub type Args<'a> = SmallVec<&'a [u8], 8>;
 
 /// The result of [`Scanner::next`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -14,7 +14,7 @@ use std::collections::{HashMap, VecDeque};
 
 use node::{DataSet, Node};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use redoubt_simkit::network::{InOrder, Routes};
 
 use super::feed::FeedConfig;

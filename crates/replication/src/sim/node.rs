@@ -5,7 +5,7 @@ mod following;
 use std::collections::HashMap;
 
 use rand::rngs::StdRng;
-use rand::{Rng, RngCore};
+use rand::{Rng, RngExt};
 use redoubt_wire::resp::number::parse_integer;
 use redoubt_wire::resp::request::{Limits, Parsed, RequestParser};
 

@@ -16,7 +16,7 @@ use std::ops::Range;
 
 pub use bound::Bound;
 pub use iter::Iter;
-use rand::Rng;
+use rand::{Rng, RngExt};
 use ranked::Ranked;
 
 use super::entry::Entry;

@@ -12,13 +12,13 @@ use super::sorted::Keyed;
 /// A value and its name.
 #[derive(Clone, Debug)]
 pub struct Named<T> {
-    name: SmallVec<[u8; 24]>,
+    name: SmallVec<u8, 24>,
     pub(super) value: Box<T>,
 }
 
 impl<T> Named<T> {
     pub(super) fn with_name(name: &[u8], value: T) -> Self {
-        Named { name: SmallVec::from_slice(name), value: Box::new(value) }
+        Named { name: SmallVec::from(name), value: Box::new(value) }
     }
 
     /// The name by which the value is found.

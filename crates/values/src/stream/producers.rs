@@ -30,7 +30,7 @@ impl Retention {
 }
 
 /// The name of a message or a producer, sorted by an entry's ID.
-type Dated = (StreamId, SmallVec<[u8; 16]>);
+type Dated = (StreamId, SmallVec<u8, 16>);
 
 impl Keyed for Dated {
     type Key = Dated;
@@ -148,11 +148,11 @@ impl Producers {
         let max_records = self.retention.max_records as usize;
         self.change(producer, |records| {
             if let Some(earlier) = records.by_message.insert(Named::with_name(message, entry)) {
-                records.by_entry.remove((*earlier, SmallVec::from_slice(message)));
+                records.by_entry.remove((*earlier, SmallVec::from(message)));
             } else {
                 records.id_bytes += message.len();
             }
-            records.by_entry.add((entry, SmallVec::from_slice(message)));
+            records.by_entry.add((entry, SmallVec::from(message)));
             if records.count() > max_records {
                 records.forget_oldest();
             }
@@ -202,10 +202,10 @@ impl Producers {
             return;
         }
         if let Some(entry) = oldest_before {
-            self.by_oldest.remove((entry, SmallVec::from_slice(producer)));
+            self.by_oldest.remove((entry, SmallVec::from(producer)));
         }
         match oldest {
-            Some(entry) => _ = self.by_oldest.add((entry, SmallVec::from_slice(producer))),
+            Some(entry) => _ = self.by_oldest.add((entry, SmallVec::from(producer))),
             None => {
                 self.by_name.remove(producer);
                 self.name_bytes -= producer.len();

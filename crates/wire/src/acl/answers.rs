@@ -183,7 +183,7 @@ pub fn password_digits(bits: Option<&[u8]>) -> Result<usize, String> {
 
 /// A password of `digits` hexadecimal digits, made from at least half as many random bytes.
 pub fn password(random: &[u8], digits: usize) -> String {
-    let mut text: String = random.iter().map(|byte| format!("{byte:02x}")).collect();
+    let mut text = hex::encode(random);
     text.truncate(digits);
     text
 }

@@ -21,7 +21,7 @@ pub struct KeyUse {
 }
 
 /// The keys of a call.
-pub type KeyUses = SmallVec<[KeyUse; 4]>;
+pub type KeyUses = SmallVec<KeyUse, 4>;
 
 /// The arguments of a call that are channels, or patterns of channels.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -4,7 +4,6 @@ use std::path::Path;
 use std::sync::LazyLock;
 
 use proptest::prelude::*;
-use smallvec::smallvec;
 
 use super::file::Origin;
 use super::*;
@@ -326,7 +325,7 @@ fn keys_are_asked_for_once_and_only_where_they_matter() {
     let asked = std::cell::Cell::new(0);
     let keys = || -> KeyUses {
         asked.set(asked.get() + 1);
-        smallvec![KeyUse { position: 1, access: Access::READ }]
+        [KeyUse { position: 1, access: Access::READ }].into()
     };
     let command = CATALOG.find(b"get").unwrap();
     let words: [&[u8]; 2] = [b"get", b"k"];

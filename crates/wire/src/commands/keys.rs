@@ -121,7 +121,7 @@ pub struct KeyRef {
 }
 
 /// The keys of a call, in the order of the key specs.
-pub type Keys = SmallVec<[KeyRef; 4]>;
+pub type Keys = SmallVec<KeyRef, 4>;
 
 /// Finds the keys of a call, given its arguments including the command's name.
 pub type KeyFinder = fn(&[&[u8]]) -> Keys;

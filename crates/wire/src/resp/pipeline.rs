@@ -13,7 +13,7 @@ use super::request::{KEPT_CAPACITY, Limits, Parsed, RequestParser, parse_whole};
 use crate::quoting::Span;
 
 /// The arguments of one request; few requests have more than fit inline.
-pub type Args<'a> = SmallVec<[&'a [u8]; 8]>;
+pub type Args<'a> = SmallVec<&'a [u8], 8>;
 
 /// The position at which one request ends and the next begins.
 #[derive(Clone, Copy, Debug, Default)]
@@ -177,7 +177,7 @@ impl Pipeline {
             return request.args().collect();
         }
         args.iter_mut().zip(request.args()).for_each(|(place, arg)| *place = arg);
-        Args::from_buf_and_len(args, count)
+        Args::inline_with_length(args, count)
     }
 
     /// Removes the first `count` waiting requests after their execution, and returns their total length.

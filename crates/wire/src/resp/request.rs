@@ -125,7 +125,7 @@ impl RequestParser {
 
     /// The arguments of the request that the last call completed; `buf` as it was passed then.
     #[inline]
-    pub fn args<'a>(&'a self, buf: &'a [u8]) -> SmallVec<[&'a [u8]; 8]> {
+    pub fn args<'a>(&'a self, buf: &'a [u8]) -> SmallVec<&'a [u8], 8> {
         let bytes = self.bytes(buf);
         self.spans.iter().map(|span| span.of(bytes)).collect()
     }

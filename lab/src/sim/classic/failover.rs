@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use rand::Rng;
+use rand::RngExt;
 use redoubt_sentinel::core::model::{Addr, FailoverState, Role};
 use redoubt_sentinel::core::timers::Ms;
 use redoubt_wire::resp::reply::Reply;

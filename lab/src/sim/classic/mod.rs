@@ -15,7 +15,7 @@ mod state;
 use std::collections::{BTreeMap, VecDeque};
 
 use links::{Link, LinkId};
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_xoshiro::Xoshiro256PlusPlus;
 use redoubt_sentinel::core::config::{Config, MasterConfig};
 use redoubt_sentinel::core::link::ConnId;

@@ -3,7 +3,7 @@
 //! Syncs and changes of the claim take time, and do not end while the node's disk is sick. The disk may also be full, and a
 //! sync may fail: the file then looks whole until the next power cut, whatever later syncs say.
 
-use rand::Rng;
+use rand::RngExt;
 use redoubt_insync::{Claim, CopyId, Mistake, Sickness};
 
 use super::{Disk, Store};

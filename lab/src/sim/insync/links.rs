@@ -3,7 +3,7 @@
 //! What one node sends another arrives in order, and waits while the way is cut or the receiver is stopped. A replica does with its
 //! log what the real [`decide`] says. It is empty while it loads a snapshot, and cuts its log when it goes back to a fork.
 
-use rand::Rng;
+use rand::RngExt;
 use redoubt_insync::replace::{Master, Overlap, Own, Verdict, decide};
 use redoubt_insync::{Link, Receipt, Terms};
 

@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 pub use file::File;
 pub use promise::Promise;
-use rand::Rng;
+use rand::RngExt;
 use redoubt_insync::{
     Beat, CopyId, Facts, Link, Member, Ms, Order, Output, Settings, Sickness, Step, Terms, WAKE,
 };

@@ -1,6 +1,6 @@
 //! A node's start: what its disk shows after each kind of fault. The real [`start::conclude`] decides what the node is then.
 
-use rand::Rng;
+use rand::RngExt;
 use redoubt_insync::start::{
     self, Claimed, Data, Directives, Evidence, Fault, File, Loaded, Memory, Notes, Origin, Place, Proof,
     Start,

@@ -2,7 +2,7 @@
 //!
 //! The answer is 1 or 0, and the receiver's own report. A 1 to VOTE or WRITE is a promise, and leaves only when it is on disk.
 
-use rand::Rng;
+use rand::RngExt;
 
 use super::leader::Verb;
 use super::{Report, Seat};

@@ -13,7 +13,7 @@
 mod call;
 
 pub use call::{ScriptCall, ScriptKind};
-use rand::Rng;
+use rand::RngExt;
 
 use super::model::{Addr, Cause};
 use super::timers::{Ms, PERSIST_RETRY_MS};

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use catalog::CATALOG;
-use rand::RngCore;
+use rand::Rng;
 use redoubt_net::tls::ClientUser;
 use redoubt_wire::acl::file::{self, Origin};
 use redoubt_wire::acl::{

@@ -1,6 +1,6 @@
 //! The driver around an agent's state machine, its platform, and the kernel behind that.
 
-use rand::Rng;
+use rand::RngExt;
 
 use super::Flaw;
 use super::host::Process;

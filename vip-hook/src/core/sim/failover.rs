@@ -3,7 +3,7 @@
 //! How Sentinels agree is simulated elsewhere; here only what agents can see of it matters: which Sentinel names whom
 //! in which epoch from when on, and what the nodes say of themselves.
 
-use rand::Rng;
+use rand::RngExt;
 
 use super::host::Process;
 use super::world::{Event, World};

@@ -1,6 +1,6 @@
 //! The simulated faults, and how each of them ends.
 
-use rand::Rng;
+use rand::RngExt;
 
 use super::host::Process;
 use super::plan::Fault;

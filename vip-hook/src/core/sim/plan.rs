@@ -1,6 +1,6 @@
 //! The plan that a seed decides before a run: the deployment, its delays, and the schedule of faults.
 
-use rand::Rng;
+use rand::RngExt;
 use rand_xoshiro::Xoshiro256PlusPlus;
 
 use crate::core::types::{OnConflict, OnQuorumLoss};

@@ -181,9 +181,9 @@ pub struct Seal {
 
 impl Seal {
     fn of(path: &Path) -> io::Result<Seal> {
-        let mut digest = Sha256::new();
+        let mut digest = digest_io::IoWrapper(Sha256::new());
         let bytes = io::copy(&mut File::open(path)?, &mut digest)?;
-        Ok(Seal { bytes, sha256: format!("{:x}", digest.finalize()) })
+        Ok(Seal { bytes, sha256: hex::encode(digest.0.finalize()) })
     }
 }
 

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use rand::Rng;
+use rand::{Rng, RngExt};
 use redoubt_history::Cause;
 use redoubt_insync::lead::{DueChange, Outline, STEP_MS, STRAGGLERS_MS, Stepped, next_epoch};
 use redoubt_insync::record::{HIGHEST_EPOCH, Holder, Record, Seat, ack_timeout_ms, has_leapt};

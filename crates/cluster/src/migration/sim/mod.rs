@@ -20,7 +20,7 @@ mod node;
 mod world;
 
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_xoshiro::Xoshiro256PlusPlus;
 use redoubt_simkit::seeds::Seeds;
 use world::{Channel, SOURCE, TARGET, World};

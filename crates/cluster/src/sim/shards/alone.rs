@@ -1,7 +1,7 @@
 //! `sync-when-alone`: the syncs and the claim of a node's append-only file, and the rule for them. If the replicas of a
 //! shard have ended and kept their files, the crash of the master's host loses nothing, whenever it comes.
 
-use rand::Rng;
+use rand::RngExt;
 use redoubt_insync::{Claim, CopyId, Disk};
 
 use super::Event;

@@ -3,7 +3,7 @@
 //! Some planted mistakes show in one of thousands of even runs. A search for them would take too long, and would begin anew
 //! with each change of the protocol. A biased run is still random in everything else.
 
-use rand::Rng;
+use rand::RngExt;
 
 use super::Sets;
 use crate::sim::faults::Fault;

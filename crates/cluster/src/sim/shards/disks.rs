@@ -1,6 +1,6 @@
 //! Disks that lie, and the rule for them: if the set was complete, damage on one host loses nothing and needs no person.
 
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::IndexedRandom;
 use redoubt_insync::plan::PATIENCE_MS;
 use redoubt_insync::{Terms, start};

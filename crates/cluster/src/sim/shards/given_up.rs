@@ -1,6 +1,6 @@
 //! Hosts that an operator gives up, and that boot again. They must not serve once they reach a survivor.
 
-use rand::Rng;
+use rand::RngExt;
 
 use super::stories::plan;
 use crate::id::NodeId;

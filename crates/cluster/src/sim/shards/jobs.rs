@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use rand::Rng;
+use rand::RngExt;
 use redoubt_insync::Member;
 use redoubt_wire::slot_set::SlotSet;
 

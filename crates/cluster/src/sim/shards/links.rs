@@ -3,7 +3,7 @@
 
 use std::rc::Rc;
 
-use rand::Rng;
+use rand::RngExt;
 use redoubt_insync::replace::{Master, Overlap, Own, Tenure, Verdict, decide};
 use redoubt_insync::{Link, Receipt, Terms};
 

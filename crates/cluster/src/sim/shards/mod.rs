@@ -41,7 +41,7 @@ mod takeovers;
 mod tests;
 mod votes;
 
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_xoshiro::Xoshiro256PlusPlus;
 use redoubt_insync::{CopyId, Settings};
 use redoubt_wire::slot_set::SlotSet;

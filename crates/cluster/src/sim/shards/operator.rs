@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use rand::Rng;
+use rand::RngExt;
 use redoubt_insync::Settings;
 use redoubt_insync::record::Seat;
 

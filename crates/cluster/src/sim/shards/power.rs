@@ -4,7 +4,7 @@
 //! - It then keeps every acknowledged write that one of those files has.
 //! - It needs no person for that (`operator`).
 
-use rand::Rng;
+use rand::RngExt;
 use redoubt_insync::Holding;
 
 use super::TICK_MS;

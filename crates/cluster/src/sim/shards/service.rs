@@ -4,7 +4,7 @@
 //! The other faults of a run end soon, so they would hide a shard that only waits for their end. Here a whole cluster gets
 //! some faults at once, and they last. Only `min-sync-replicas` may keep the shard from serving then.
 
-use rand::Rng;
+use rand::RngExt;
 
 use crate::insync::ShardRecord;
 use crate::sim::sickness::Kind;

@@ -3,7 +3,7 @@
 //! A host's kernel answers while it has power and the routes to it are open, also if its process is stopped or gone. A
 //! watch needs a message that the kernel has not acknowledged.
 
-use rand::Rng;
+use rand::RngExt;
 use redoubt_simkit::seeds::Seeds;
 
 use super::stories::plan;

@@ -4,7 +4,7 @@
 //! history. Then the line is cut. The serving site has to go on by itself, also through a failover. At last the operator may
 //! force a takeover, after which the old site has to follow, and to keep the writes that only it has.
 
-use rand::Rng;
+use rand::RngExt;
 use redoubt_insync::record::EPOCHS_OF_TAKEOVER;
 use redoubt_insync::{Mistake as OfMember, Settings, Site};
 use redoubt_simkit::seeds::Seeds;

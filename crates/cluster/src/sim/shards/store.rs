@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use rand::Rng;
+use rand::RngExt;
 use redoubt_insync::start::{Fault, Origin};
 use redoubt_insync::{
     self as insync, CopyId, Facts, Member, Order, Settings, Sickness, Step, Summary, Terms,

@@ -1,6 +1,6 @@
 //! Takeovers by a standby whose shards lag differently, in the middle of a migration (its rule 6).
 
-use rand::Rng;
+use rand::RngExt;
 use redoubt_simkit::seeds::Seeds;
 use redoubt_wire::slot_set::SlotSet;
 

@@ -1,6 +1,6 @@
 //! ZRANDMEMBER and ZSCAN.
 
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_xoshiro::Xoshiro256PlusPlus;
 use redoubt_values::{Entry, SortedSet};
 use redoubt_wire::resp::double::DoubleText;

@@ -216,7 +216,7 @@ fn effect(
     id: Option<(usize, &[u8])>,
     trimmed: Option<&(TrimOption, Trimmed)>,
 ) {
-    let mut words: SmallVec<[&[u8]; 16]> = SmallVec::from_slice(args);
+    let mut words: SmallVec<&[u8], 16> = SmallVec::from(args);
     if let Some((at, text)) = id {
         words[at] = text;
     }

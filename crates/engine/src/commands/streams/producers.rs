@@ -68,8 +68,8 @@ impl<'a> Message<'a> {
     }
 
     /// The message's ID, given its fields and values.
-    pub fn id(&self, pairs: &[&[u8]]) -> SmallVec<[u8; 16]> {
-        self.given_id.map_or_else(|| message_id(pairs).into(), SmallVec::from_slice)
+    pub fn id(&self, pairs: &[&[u8]]) -> SmallVec<u8, 16> {
+        self.given_id.map_or_else(|| message_id(pairs).into(), SmallVec::from)
     }
 }
 

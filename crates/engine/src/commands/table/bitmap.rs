@@ -1,7 +1,5 @@
 //! Commands on strings as arrays of bits.
 
-use smallvec::smallvec;
-
 use crate::commands::keys::{KeyRef, Keys, access, key_at, keys_from};
 use crate::commands::spec::{
     Argument, CommandSpec, Group, acl, block, command, flag, flags, integer, key, one_of, string,
@@ -80,7 +78,7 @@ fn bitfield_keys(words: &[&[u8]]) -> Keys {
         };
     }
     let flags = if rest.is_empty() { access![RO ACCESS] } else { access![RW ACCESS UPDATE] };
-    smallvec![KeyRef { position: 1, flags }]
+    [KeyRef { position: 1, flags }].into()
 }
 
 /// The spec of `BITFIELD_RO`.

@@ -1,7 +1,5 @@
 //! Commands on streams.
 
-use smallvec::smallvec;
-
 use crate::commands::keys::{BeginSearch, FindKeys, KeyFlags, KeyRef, KeySpec, Keys, access, key_at};
 use crate::commands::spec::{
     Argument, ArgumentType, CommandSpec, Flags, Group, acl, arg, block, command, flag, flags, integer, key,
@@ -411,7 +409,7 @@ fn read_keys(words: &[&[u8]]) -> Keys {
             _ => break,
         };
     }
-    smallvec![]
+    [].into()
 }
 
 /// The spec of `XREAD`.

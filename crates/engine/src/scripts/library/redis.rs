@@ -90,7 +90,7 @@ fn with_words<T>(lua: &Stack<'_>, work: impl FnOnce(&[&[u8]]) -> T) -> Result<T,
     if lua.args() == 0 {
         return Err(Raise::Reply("ERR Please specify at least one argument for this redis lib call"));
     }
-    let mut numbers = SmallVec::<[(usize, SmallVec<[u8; 24]>); 4]>::new();
+    let mut numbers = SmallVec::<(usize, SmallVec<u8, 24>), 4>::new();
     let mut words = Args::new();
     for at in 1..=lua.args() {
         let string = lua.bytes(at);
@@ -99,8 +99,8 @@ fn with_words<T>(lua: &Stack<'_>, work: impl FnOnce(&[&[u8]]) -> T) -> Result<T,
             let wrong = Raise::Reply("ERR Lua redis lib command arguments must be strings or integers");
             let number = lua.number(at).ok_or(wrong)?;
             let text = match whole(number) {
-                Some(integer) => SmallVec::from_slice(itoa::Buffer::new().format(integer).as_bytes()),
-                None => SmallVec::from_slice(DoubleText::new(number).as_str().as_bytes()),
+                Some(integer) => SmallVec::from(itoa::Buffer::new().format(integer).as_bytes()),
+                None => SmallVec::from(DoubleText::new(number).as_str().as_bytes()),
             };
             numbers.push((at - 1, text));
         }

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use rand::Rng;
+use rand::{Rng, RngExt};
 use redoubt_insync::Set;
 use redoubt_insync::lead::{DueChange, STEP_MS, STRAGGLERS_MS, Stepped, next_epoch, pause_ms};
 use redoubt_insync::record::{HIGHEST_EPOCH, has_leapt};
