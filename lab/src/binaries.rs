@@ -120,7 +120,9 @@ fn choose(asked: Option<PathBuf>, env: &str, name: &str) -> Result<PathBuf> {
 pub fn own_dir() -> Result<PathBuf> {
     let own = std::env::current_exe().map_err(LabError::io("cannot find the lab's own executable"))?;
     let dir = own.parent().unwrap_or(Path::new("/"));
-    Ok(if dir.ends_with("deps") { dir.parent().unwrap_or(dir) } else { dir }.to_path_buf())
+    // Cargo puts a test's executable into target/<profile>/build/<package>/<hash>/out.
+    let build = dir.ancestors().nth(3).filter(|build| dir.ends_with("out") && build.ends_with("build"));
+    Ok(build.and_then(Path::parent).unwrap_or(dir).to_path_buf())
 }
 
 /// Has cargo bring programs in `dir` up to date, if `cargo run` started the lab. An installed lab has no sources, and may
@@ -161,7 +163,7 @@ mod tests {
     #[test]
     fn defaults_lie_beside_our_own_executable() {
         let dir = own_dir().unwrap();
-        assert!(!dir.ends_with("deps"), "{}", dir.display());
+        assert!(dir.join("build/redoubt-lab").is_dir(), "{}", dir.display());
         assert_eq!(choose(None, "REDOUBT_NO_SUCH_VARIABLE", NODE).unwrap(), dir.join(NODE));
     }
 

@@ -83,13 +83,12 @@ fn launcher() -> Result<PathBuf> {
     if own.file_stem().is_some_and(|stem| stem == "redoubt-lab") {
         return Ok(own);
     }
-    // A test's executable lies in target/<profile>/deps, the programs one level above.
-    own.ancestors().skip(1).take(2).map(|dir| dir.join("redoubt-lab")).find(|path| path.is_file()).ok_or_else(
-        || {
-            LabError::Other(format!(
-                "redoubt-lab is not built beside {}: run `cargo build -p redoubt-lab`",
-                own.display()
-            ))
-        },
-    )
+    let beside = crate::binaries::own_dir()?.join("redoubt-lab");
+    if !beside.is_file() {
+        return Err(LabError::Other(format!(
+            "there is no {}: run `cargo build -p redoubt-lab`",
+            beside.display()
+        )));
+    }
+    Ok(beside)
 }

@@ -28,7 +28,7 @@ pub fn sources() -> &'static Path {
 
 /// The folder of the programs of this build: `target/<profile>`.
 pub fn programs() -> PathBuf {
-    std::env::current_exe().unwrap().parent().unwrap().parent().unwrap().to_path_buf()
+    redoubt_lab::binaries::own_dir().unwrap()
 }
 
 /// Runs `make install` into the folder `root`.

@@ -9,6 +9,8 @@ use std::process::{Command, Output};
 
 use redoubt_lab::scratch::Scratch;
 
+use crate::machine::programs;
+
 /// The services, each with the highest exposure that `systemd-analyze security` may report, in tenths. The agent's is
 /// higher, since it changes the machine's addresses and sends raw frames.
 const EXPOSURE: [(&str, &str); 5] = [
@@ -30,11 +32,6 @@ fn scratch() -> Scratch {
 
 fn sources() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap()
-}
-
-/// The folder of the programs of this build: `target/<profile>`.
-fn programs() -> PathBuf {
-    std::env::current_exe().unwrap().parent().unwrap().parent().unwrap().to_path_buf()
 }
 
 /// Runs `make TARGET` for the root, as a packager does.

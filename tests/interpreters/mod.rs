@@ -4,9 +4,8 @@ use std::path::{Path, PathBuf};
 
 /// `target/<name>`, or what the environment variable `override_by` names.
 fn prepared(name: &str, override_by: &str) -> PathBuf {
-    let own = std::env::current_exe().unwrap();
-    let default = own.ancestors().nth(3).map(|target| target.join(name));
-    std::env::var_os(override_by).map(PathBuf::from).or(default).unwrap()
+    let default = || Path::new(env!("CARGO_TARGET_TMPDIR")).with_file_name(name);
+    std::env::var_os(override_by).map_or_else(default, PathBuf::from)
 }
 
 /// Python, with the redis package.

@@ -62,7 +62,7 @@ fn root() -> PathBuf {
 }
 
 fn target() -> PathBuf {
-    env::current_exe().unwrap().ancestors().nth(3).unwrap().into()
+    PathBuf::from(env!("CARGO_TARGET_TMPDIR")).parent().unwrap().into()
 }
 
 fn scratch() -> Scratch {

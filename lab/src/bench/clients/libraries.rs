@@ -167,9 +167,7 @@ pub(super) fn link_node_modules(dir: &Path) -> Result<()> {
 fn prepared(name: &str, variable: &str) -> Option<PathBuf> {
     match std::env::var_os(variable) {
         Some(named) => std::path::absolute(named).ok(),
-        None => {
-            Some(std::env::current_exe().ok()?.ancestors().nth(2)?.join(name)).filter(|path| path.exists())
-        }
+        None => Some(crate::binaries::own_dir().ok()?.with_file_name(name)).filter(|path| path.exists()),
     }
 }
 
