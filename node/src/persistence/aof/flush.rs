@@ -81,10 +81,15 @@ impl Aof {
     /// Writes what is pending, and wakes the file's thread if that has something new to do.
     fn write_due(&self, mut slot: MutexGuard<'_, Option<IncrementWriter>>) {
         let Some(writer) = slot.as_mut() else { return };
+        let began_ms = clock::monotonic_ms();
         self.write(writer);
         let at_switch = writer.written() == self.next_switch.load(Ordering::Acquire);
         if at_switch || self.has_failed() || !self.unsynced.swap(true, Ordering::AcqRel) {
             self.wake();
+        }
+        // A thread with one slow write after another would otherwise have the lock again before any that waits.
+        if clock::monotonic_ms() > began_ms {
+            MutexGuard::unlock_fair(slot);
         }
     }
 
