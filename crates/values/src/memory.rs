@@ -63,11 +63,15 @@ impl Drop for FlushOnExit {
 /// page get four, about as many as the sizes between them have.
 ///
 /// jemalloc asks for transparent huge pages, which the node gets unless `disable-thp` keeps them away. It also cuts slabs
-/// from free stretches of any size, so that a dataset which is loaded again takes the pages of the one before.
+/// from free stretches of any size, so that a dataset which is loaded again takes the pages of the one before. That
+/// option is a number of bits to shift by, and 64 would keep free stretches from merging.
+///
+/// Large allocations have size classes too, as [`size_class`] computes them.
 // SAFETY: jemalloc reads this symbol as a pointer to a C string, which it is. Nothing else has its name.
 #[unsafe(export_name = "_rjem_malloc_conf")]
-pub static MALLOC_CONF: &[u8; 121] =
-    b"background_thread:true,narenas:1,thp:always,lg_extent_max_active_fit:64,slab_sizes:64-64:4|128-128:4|256-256:4|512-512:4\0";
+pub static MALLOC_CONF: &[u8; 154] =
+    b"background_thread:true,narenas:1,thp:always,lg_extent_max_active_fit:63,disable_large_size_classes:false,\
+      slab_sizes:64-64:4|128-128:4|256-256:4|512-512:4\0";
 
 /// jemalloc, with every allocation counted in usable bytes.
 pub struct CountingAllocator;
@@ -415,6 +419,22 @@ mod tests {
         assert!(figures.active >= figures.allocated);
         assert!(figures.resident > 0);
         purge::begin().unwrap();
+    }
+
+    #[test]
+    fn neighbouring_free_blocks_merge_to_hold_a_larger_one() {
+        let _alone = ONE_AT_A_TIME.lock().unwrap();
+        let [small, large] = [128 << 10, 2 << 20].map(|size| Layout::from_size_align(size, 8).unwrap());
+        // SAFETY: the layouts are not empty, and each block is released once, with its layout.
+        unsafe {
+            let blocks = Vec::from_iter((0..1000).map(|_| Jemalloc.alloc(small)));
+            let before = allocator_figures().unwrap().resident;
+            blocks.iter().for_each(|block| Jemalloc.dealloc(*block, small));
+            let blocks = Vec::from_iter((0..30).map(|_| Jemalloc.alloc(large)));
+            let after = allocator_figures().unwrap().resident;
+            blocks.iter().for_each(|block| Jemalloc.dealloc(*block, large));
+            assert!(after < before + (30 << 20), "{before} bytes were resident, and now {after}");
+        }
     }
 
     #[test]

@@ -6,25 +6,40 @@
 //!
 //! The unsafe code here calls jemalloc's controls, each with the type that jemalloc documents for it.
 
+use std::alloc::{GlobalAlloc, Layout};
 use std::io;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use tikv_jemalloc_ctl::{background_thread, epoch, raw, stats};
+use tikv_jemallocator::Jemalloc;
 
 /// The interval at which a process with huge pages counts its unused ones.
 const PERIOD: Duration = Duration::from_secs(5);
 /// Such a process keeps one unused page for this many used ones.
 const USED_PER_UNUSED: usize = 10;
+/// The smallest allocation that jemalloc puts into its arena for huge ones, which has the number 1.
+const HUGE: Layout = Layout::new::<[u8; 8 << 20]>();
 
 /// Makes jemalloc return freed pages from a background thread. [`MALLOC_CONF`](super::MALLOC_CONF) turns that on from the
-/// start, but a process that daemonizes loses its threads, and has to request this one again.
+/// start, but a process that daemonizes loses its threads, and has to request this one again. Huge allocations go back
+/// as soon as they are freed.
 ///
 /// # Errors
 /// Returns jemalloc's error if it cannot start threads.
 pub fn steadily() -> io::Result<()> {
-    background_thread::write(true).map_err(refusal)
+    background_thread::write(true).map_err(refusal)?;
+    // SAFETY: the layout is not empty, and the block is released with it. The name ends with a zero, and the value is a
+    // `ssize_t`.
+    unsafe {
+        // The arena comes into being with its first allocation.
+        let block = Jemalloc.alloc(HUGE);
+        if !block.is_null() {
+            Jemalloc.dealloc(block, HUGE);
+        }
+        raw::write(b"arena.1.dirty_decay_ms\0", 0_isize).map_err(refusal)
+    }
 }
 
 /// From now on, returns unused pages only when they exceed a tenth of the used ones.
@@ -89,11 +104,19 @@ fn refusal(error: tikv_jemalloc_ctl::Error) -> io::Error {
 
 #[cfg(test)]
 mod tests {
-    use std::alloc::{GlobalAlloc, Layout};
-
-    use tikv_jemallocator::Jemalloc;
-
     use super::*;
+
+    #[test]
+    fn a_huge_allocation_goes_back_at_once() {
+        let _alone = super::super::tests::ONE_AT_A_TIME.lock().unwrap();
+        let layout = Layout::from_size_align(200 << 20, 8).unwrap();
+        let resident = || super::super::allocator_figures().unwrap().resident;
+        steadily().unwrap();
+        let before = resident();
+        // SAFETY: the layout is not empty, and the block is released with it.
+        unsafe { Jemalloc.dealloc(Jemalloc.alloc(layout), layout) };
+        assert!(resident() < before + layout.size() / 2);
+    }
 
     #[test]
     fn small_gaps_stay_and_much_free_memory_is_returned() {
