@@ -33,7 +33,8 @@ const applications = {
   },
 
   async sessions() {
-    const { RedisStore } = require("connect-redis");
+    // This package can only be imported, and an import does not look in NODE_PATH by itself.
+    const { RedisStore } = await import(`${process.env.NODE_PATH}/connect-redis/dist/connect-redis.js`);
     const client = await require("redis").createClient({ socket: connection }).connect();
     const store = new RedisStore({ client, ttl: 600 });
     const server = require("express")()
