@@ -59,3 +59,16 @@ impl Stage {
         String::from_utf8_lossy(&reply.buf).into_owned()
     }
 }
+
+/// Starts `work` on a thread, and returns when that thread sleeps, as it does while it waits for a lock.
+pub(crate) fn start_until_asleep<'s>(scope: &'s std::thread::Scope<'s, '_>, work: impl FnOnce() + Send + 's) {
+    let (name, named) = std::sync::mpsc::channel();
+    scope.spawn(move || {
+        name.send(std::fs::canonicalize("/proc/thread-self").expect("Linux has it")).expect("it is awaited");
+        work();
+    });
+    let stat = named.recv().expect("the thread starts").join("stat");
+    while !std::fs::read_to_string(&stat).expect("the thread waits").contains(") S ") {
+        std::thread::yield_now();
+    }
+}

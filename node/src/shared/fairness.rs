@@ -72,32 +72,21 @@ impl<T> Drop for FairGuard<'_, T> {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::mpsc;
-    use std::{fs, thread};
+    use std::thread;
 
     use parking_lot::Mutex;
 
     use super::*;
+    use crate::testing::start_until_asleep;
 
     #[test]
     fn a_holder_cannot_take_the_lock_again_before_an_overdue_thread() {
         let fairness = Fairness::default();
         for _ in 0..100 {
             let lock = Mutex::new(false);
-            let (name, named) = mpsc::channel();
             thread::scope(|scope| {
                 let held = fairness.hold(lock.lock());
-                scope.spawn(|| {
-                    fairness.insist(|| {
-                        name.send(fs::canonicalize("/proc/thread-self").unwrap()).unwrap();
-                        *lock.lock() = true;
-                    });
-                });
-                let stat = named.recv().unwrap().join("stat");
-                let is_asleep = || fs::read_to_string(&stat).unwrap().contains(") S ");
-                while !is_asleep() {
-                    thread::yield_now();
-                }
+                start_until_asleep(scope, || fairness.insist(|| *lock.lock() = true));
                 drop(held);
                 assert!(lock.try_lock().is_none_or(|has_had_it| *has_had_it));
             });

@@ -49,10 +49,16 @@ const queue = new Queue('k', options()).on('error', console.log);
 count((n) => queue.add('job', n), 'sent');",
 );
 
-/// Hears its own messages through a duplicate, and ends if a connection inherits the timeout of the one before.
+/// Hears its own messages through a duplicate, and ends if a connection inherits the timeout of the one before, or if a
+/// listener would stay away from its Sentinel for more than two seconds.
 const IOREDIS_SUBSCRIBER: Application = (
     "jobs_ioredis_subscriber.js",
-    "const client = require('./ioredis.js').connect().on('error', console.log);
+    "const { prototype } = require('ioredis'), { subscribe } = prototype;
+prototype.subscribe = function (...words) {
+  if (words[0] === '+switch-master' && this.options.retryStrategy(100) > 2000) process.exit(1);
+  return subscribe.apply(this, words);
+};
+const client = require('./ioredis.js').connect().on('error', console.log);
 let timer;
 client.on('close', () => (timer = client.socketTimeoutTimer));
 client.on('connect', () => timer && !timer._destroyed && process.exit(1));

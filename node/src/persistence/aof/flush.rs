@@ -141,3 +141,36 @@ impl Aof {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::AtomicBool;
+    use std::sync::atomic::Ordering::SeqCst;
+
+    use redoubt_engine::config::Config;
+
+    use super::super::start::open_file_at_start;
+    use crate::testing::{Stage, start_until_asleep};
+
+    #[tokio::test]
+    async fn after_a_slow_write_the_thread_that_waits_gets_the_file_first() {
+        let dir = tempfile::tempdir().expect("a folder");
+        let stage = Stage::new(Config { dir: dir.path().into(), appendonly: true, ..Config::default() });
+        open_file_at_start(&stage.shared).expect("the folder can be written");
+        let aof = &stage.shared.aof;
+        aof.figures.flush_sleep_us.store(2000, SeqCst);
+        for _ in 0..30 {
+            stage.run("INCR n");
+            let has_had_it = AtomicBool::new(false);
+            std::thread::scope(|scope| {
+                let slot = aof.writer.lock();
+                start_until_asleep(scope, || {
+                    let _slot = aof.writer.lock();
+                    has_had_it.store(true, SeqCst);
+                });
+                aof.write_due(slot);
+                assert!(aof.writer.try_lock().is_none_or(|_slot| has_had_it.load(SeqCst)));
+            });
+        }
+    }
+}
