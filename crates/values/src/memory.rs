@@ -424,10 +424,10 @@ mod tests {
     #[test]
     fn neighbouring_free_blocks_merge_to_hold_a_larger_one() {
         let _alone = ONE_AT_A_TIME.lock().unwrap();
-        let [small, large] = [128 << 10, 2 << 20].map(|size| Layout::from_size_align(size, 8).unwrap());
+        let [small, large] = [256 << 10, 2 << 20].map(|size| Layout::from_size_align(size, 8).unwrap());
         // SAFETY: the layouts are not empty, and each block is released once, with its layout.
         unsafe {
-            let blocks = Vec::from_iter((0..1000).map(|_| Jemalloc.alloc(small)));
+            let blocks = Vec::from_iter((0..500).map(|_| Jemalloc.alloc(small)));
             let before = allocator_figures().unwrap().resident;
             blocks.iter().for_each(|block| Jemalloc.dealloc(*block, small));
             let blocks = Vec::from_iter((0..30).map(|_| Jemalloc.alloc(large)));

@@ -12,14 +12,14 @@ use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use tikv_jemalloc_ctl::{background_thread, epoch, raw, stats};
+use tikv_jemalloc_ctl::{background_thread, epoch, opt, raw, stats};
 use tikv_jemallocator::Jemalloc;
 
 /// The interval at which a process with huge pages counts its unused ones.
 const PERIOD: Duration = Duration::from_secs(5);
 /// Such a process keeps one unused page for this many used ones.
 const USED_PER_UNUSED: usize = 10;
-/// The smallest allocation that jemalloc puts into its arena for huge ones, which has the number 1.
+/// The smallest allocation that jemalloc puts into its arena for huge ones.
 const HUGE: Layout = Layout::new::<[u8; 8 << 20]>();
 
 /// Makes jemalloc return freed pages from a background thread. [`MALLOC_CONF`](super::MALLOC_CONF) turns that on from the
@@ -30,15 +30,22 @@ const HUGE: Layout = Layout::new::<[u8; 8 << 20]>();
 /// Returns jemalloc's error if it cannot start threads.
 pub fn steadily() -> io::Result<()> {
     background_thread::write(true).map_err(refusal)?;
+    // Ignore errors: with other options than ours jemalloc may have no such arena, and the thread then returns these too.
+    let _ = return_huge_at_once();
+    Ok(())
+}
+
+fn return_huge_at_once() -> Result<(), tikv_jemalloc_ctl::Error> {
+    // The arena for huge allocations follows the ordinary ones, and comes into being with its first allocation.
+    let name = format!("arena.{}.dirty_decay_ms\0", opt::narenas::read()?);
     // SAFETY: the layout is not empty, and the block is released with it. The name ends with a zero, and the value is a
     // `ssize_t`.
     unsafe {
-        // The arena comes into being with its first allocation.
         let block = Jemalloc.alloc(HUGE);
         if !block.is_null() {
             Jemalloc.dealloc(block, HUGE);
         }
-        raw::write(b"arena.1.dirty_decay_ms\0", 0_isize).map_err(refusal)
+        raw::write(name.as_bytes(), 0_isize)
     }
 }
 
@@ -105,6 +112,25 @@ fn refusal(error: tikv_jemalloc_ctl::Error) -> io::Error {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn other_options_for_the_arenas_are_no_error() {
+        for (options, test) in
+            [("narenas:4", "a_huge_allocation_goes_back_at_once"), ("oversize_threshold:0", "purging_starts")]
+        {
+            let mut again = std::process::Command::new(std::env::current_exe().unwrap());
+            let output = again.arg(test).env("_RJEM_MALLOC_CONF", options).output().unwrap();
+            let said = String::from_utf8_lossy(&output.stdout);
+            assert!(said.contains(" 1 passed;"), "with {options}: {said}");
+        }
+    }
+
+    #[test]
+    fn purging_starts() {
+        let _alone = super::super::tests::ONE_AT_A_TIME.lock().unwrap();
+        steadily().unwrap();
+        assert!(background_thread::read().unwrap());
+    }
 
     #[test]
     fn a_huge_allocation_goes_back_at_once() {
