@@ -5,7 +5,7 @@
 //! user is a new value, so code that changes one hands it to the sessions that have the old one
 //! (`Engine::user_changed`); no check looks a user up by name.
 
-use std::sync::{Arc, LazyLock};
+use std::sync::LazyLock;
 
 use redoubt_wire::acl::{
     Access, Call, Catalog, Change, ChannelUses, Context, Denials, Denied, Event, KeyUse, KeyUses, Log,
@@ -223,12 +223,12 @@ impl Engine {
     /// # Errors
     /// All problems found in the text; nothing has changed then.
     pub fn load_users(&mut self, client: ClientId, text: &[u8], file: &str) -> Result<(), String> {
+        let before = Some(self.clients.acl.users.default_user().clone());
         self.clients.acl.users.load(text, file)?;
         let now = self.clients.acl.users.default_user().clone();
-        // Omit the default user's previous rules: Redis does not close its subscribers on ACL LOAD.
-        self.user_changed(None, &Change { before: None, now: now.clone() });
+        self.user_changed(None, &Change { before, now: now.clone() });
         let Some(mut running) = self.clients.sessions.take(client) else { return Ok(()) };
-        self.close_clients_of(&mut running, |user| user.name() != now.name());
+        self.close_clients_of(&mut running, |name| name != &**now.name());
         self.clients.sessions.put(running);
         Ok(())
     }
@@ -249,11 +249,10 @@ impl Engine {
         let listeners_stay = change.keeps_channels();
         let mut lost = Vec::new();
         let visit = |session: &mut Session| {
-            if session.user().name() != change.now.name() {
-                return false;
+            if session.user().name() == change.now.name() {
+                session.become_user(change.now.clone());
             }
-            session.become_user(change.now.clone());
-            !listeners_stay && !may_go_on_listening(session)
+            !listeners_stay && !may_go_on_listening(session, &change.now)
         };
         if let Some(session) = running
             && visit(session)
@@ -268,20 +267,23 @@ impl Engine {
         lost.into_iter().for_each(|client| self.kill(client));
     }
 
-    /// Closes the clients of deleted users. The running client is logged out, and still gets its reply.
-    pub(super) fn close_clients_of(&mut self, running: &mut Session, is_gone: impl Fn(&User) -> bool) {
+    /// Closes the clients of deleted users, which `is_gone` knows by name. The running client still gets its reply.
+    pub(super) fn close_clients_of(&mut self, running: &mut Session, is_gone: impl Fn(&[u8]) -> bool) {
         let victims: Vec<ClientId> = self
             .clients
             .sessions
             .iter()
-            .filter(|session| is_gone(session.user()))
+            .filter(|session| session.user_names().any(&is_gone))
             .map(|session| session.id)
             .collect();
         victims.into_iter().for_each(|client| self.kill(client));
-        if is_gone(running.user()) {
-            running.become_user(self.clients.acl.users.default_user().clone());
-            running.authenticated = false;
+        if running.user_names().any(&is_gone) {
             running.close_asap = true;
+        }
+        if is_gone(running.user().name()) {
+            // The rest of its transaction is still to run, and must not get the rights of the default user.
+            running.become_user(self.clients.acl.users.without_rights(running.user()));
+            running.authenticated = false;
         }
     }
 }
@@ -300,15 +302,17 @@ impl Clients {
     }
 }
 
-/// Whether the client's user allows all of its subscriptions.
-fn may_go_on_listening(session: &Session) -> bool {
-    let user: &Arc<User> = session.user();
-    session
-        .channels
-        .iter()
-        .chain(session.shard_channels.iter())
-        .all(|channel| user.may_listen(channel, false))
-        && session.patterns.iter().all(|pattern| user.may_listen(pattern, true))
+/// Whether `user` still allows all the subscriptions that the client has made as that user.
+fn may_go_on_listening(session: &Session, user: &User) -> bool {
+    let kinds = [(&session.channels, false), (&session.shard_channels, false), (&session.patterns, true)];
+    for (subscriptions, is_pattern) in kinds {
+        for (name, made_by) in subscriptions.with_users(session.user().name()) {
+            if made_by == &**user.name() && !user.may_listen(name, is_pattern) {
+                return false;
+            }
+        }
+    }
+    true
 }
 
 /// The context of a denied command, for the ACL log: MULTI or top level.

@@ -28,11 +28,10 @@ impl Engine {
         for change in self.clients.acl.users.replace_by(users) {
             self.user_changed(None, &change);
         }
-        let orphans = self
-            .clients
-            .sessions
-            .iter()
-            .filter(|session| self.clients.acl.users.get(session.user().name()).is_none());
+        let orphans =
+            self.clients.sessions.iter().filter(|session| {
+                session.user_names().any(|name| self.clients.acl.users.get(name).is_none())
+            });
         Vec::from_iter(orphans.map(|session| session.id)).into_iter().for_each(|client| self.kill(client));
     }
 

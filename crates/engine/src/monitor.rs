@@ -42,7 +42,7 @@ impl Clients {
     /// Turns MONITOR mode on or off for `session`.
     pub(super) fn set_monitor(&mut self, session: &mut Session, on: bool) {
         if session.monitor != on {
-            session.monitor = on;
+            (session.monitor, session.monitors_as) = (on, None);
             self.monitors.retain(|id| *id != session.id);
             if on {
                 self.monitors.push(session.id);

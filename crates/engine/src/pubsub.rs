@@ -24,6 +24,8 @@ const SUBSCRIPTION_OVERHEAD: usize = 160;
 #[derive(Debug, Default)]
 pub struct Subscriptions {
     names: BTreeSet<Arc<[u8]>>,
+    /// The user's name for each subscription that the client made before it logged in as another user.
+    former_users: BTreeMap<Arc<[u8]>, Arc<[u8]>>,
     memory: usize,
 }
 
@@ -39,8 +41,26 @@ impl Subscriptions {
     /// Removes a name; returns whether it was there.
     pub fn remove(&mut self, name: &[u8]) -> bool {
         let was_there = self.names.remove(name);
+        self.former_users.remove(name);
         self.memory -= (SUBSCRIPTION_OVERHEAD + name.len()) * usize::from(was_there);
         was_there
+    }
+
+    /// Notes that the client stops being `user`, whose subscriptions stay under that user's rules.
+    pub fn leave_to(&mut self, user: &Arc<[u8]>) {
+        for name in &self.names {
+            self.former_users.entry(name.clone()).or_insert_with(|| user.clone());
+        }
+    }
+
+    /// Each subscription, and the name of the user who made it, given the client's `present` one.
+    pub fn with_users<'s>(&'s self, present: &'s [u8]) -> impl Iterator<Item = (&'s [u8], &'s [u8])> {
+        self.names.iter().map(move |name| (&**name, self.former_users.get(name).map_or(present, |user| user)))
+    }
+
+    /// The names of the client's former users that still have a subscription, once for each.
+    pub fn former_users(&self) -> impl Iterator<Item = &[u8]> {
+        self.former_users.values().map(|user| &**user)
     }
 
     /// The bytes that the subscriptions take.

@@ -122,6 +122,8 @@ pub struct Session {
     pub(super) debugger: Option<Box<super::scripts::debugger::Inbox>>,
     /// The client is in MONITOR mode.
     pub monitor: bool,
+    /// The name of the user who began MONITOR, if the client has logged in as another one since.
+    pub(crate) monitors_as: Option<Arc<[u8]>>,
     /// The options that the client has sent with REPLCONF.
     pub replica_options: ReplicaOptions,
     /// The client's replica id, after SYNC or PSYNC.
@@ -192,6 +194,7 @@ impl Session {
             tracking: None,
             debugger: None,
             monitor: false,
+            monitors_as: None,
             replica_options: ReplicaOptions::default(),
             replica: None,
             write_offset: 0,
@@ -207,8 +210,23 @@ impl Session {
 
     /// Switches the session to another user, or to a new version of the same one.
     pub(super) fn become_user(&mut self, user: Arc<User>) {
+        if user.name() != self.user.name() {
+            for subscriptions in [&mut self.channels, &mut self.shard_channels, &mut self.patterns] {
+                subscriptions.leave_to(self.user.name());
+            }
+            if self.monitor {
+                self.monitors_as.get_or_insert_with(|| self.user.name().clone());
+            }
+        }
         self.unrestricted = self.class == Class::Master || user.is_unrestricted();
         self.user = user;
+    }
+
+    /// The names of the users whose rights the client uses: the present one, and former ones as whom it still listens.
+    pub(super) fn user_names(&self) -> impl Iterator<Item = &[u8]> {
+        let subscriptions = [&self.channels, &self.shard_channels, &self.patterns];
+        let former = subscriptions.into_iter().flat_map(Subscriptions::former_users);
+        std::iter::once(&**self.user.name()).chain(self.monitors_as.as_deref()).chain(former)
     }
 
     /// Makes the connection the link to our master, whose commands are always obeyed.

@@ -71,6 +71,11 @@ impl Users {
         User::new(name, self.catalog, self.all_channels)
     }
 
+    /// What is left of a deleted user for a client that is still in its transaction: the name, without any right.
+    pub fn without_rights(&self, user: &User) -> Arc<User> {
+        Arc::new(User::new(user.name(), self.catalog, false))
+    }
+
     fn put(&mut self, user: User) -> Arc<User> {
         let user = Arc::new(user);
         self.revision += 1;

@@ -205,7 +205,47 @@ fn the_clients_of_a_deleted_user_are_closed() {
     assert_eq!(h.run_as(u, "ACL DELUSER u nobody u"), ":1\r\n");
     assert_eq!(closed(&mut h), [other]);
     let session = h.engine.clients.sessions.get(u).unwrap();
-    assert!(session.close_asap && !session.authenticated && session.user().is_open());
+    assert!(session.close_asap && !session.authenticated && !session.user().is_enabled());
+}
+
+#[test]
+fn a_user_that_deletes_itself_in_a_transaction_has_no_rights_in_the_rest_of_it() {
+    let (mut h, u) = with_user("~own:* +@transaction +acl|deluser +eval +get");
+    h.run("SET secret 42");
+    for line in ["MULTI", "ACL DELUSER u", "GET own:1", "EVAL \"return redis.call('get', 'secret')\" 0"] {
+        h.run_as(u, line);
+    }
+    let reply = h.run_as(u, "EXEC");
+    assert!(reply.starts_with("*3\r\n:1\r\n-NOPERM") && reply.matches("-NOPERM").count() == 2, "{reply}");
+}
+
+#[test]
+fn a_client_listens_under_the_rules_of_the_user_as_whom_it_began() {
+    for (listens, revocation, is_closed) in [
+        ("SUBSCRIBE news", "ACL DELUSER u", true),
+        ("PSUBSCRIBE news", "ACL SETUSER u resetchannels", true),
+        ("SSUBSCRIBE news", "ACL SETUSER u resetchannels &other", true),
+        ("MONITOR", "ACL DELUSER u", true),
+        ("SUBSCRIBE news", "ACL SETUSER later resetchannels", false),
+        ("UNSUBSCRIBE", "ACL DELUSER u", false),
+    ] {
+        let (mut h, u) = with_user("+@all &news");
+        h.run("ACL SETUSER later on nopass +@all &*");
+        for line in ["HELLO 3", listens, "AUTH later x"] {
+            assert!(!h.run_as(u, line).starts_with('-'), "{line}");
+        }
+        h.run(revocation);
+        assert_eq!(closed(&mut h) == [u], is_closed, "{listens}, {revocation}");
+    }
+}
+
+#[test]
+fn a_loaded_file_ends_the_subscriptions_that_it_denies_to_the_default_user() {
+    let mut h = Harness::new();
+    let subscriber = h.connect();
+    h.run_as(subscriber, "SUBSCRIBE news");
+    h.engine.load_users(h.client, b"user default on nopass +@all resetchannels &other", "users.acl").unwrap();
+    assert_eq!(closed(&mut h), [subscriber]);
 }
 
 #[test]

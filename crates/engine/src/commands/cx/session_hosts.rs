@@ -173,8 +173,7 @@ impl AclHost for Cx<'_> {
     }
 
     fn users_deleted(&mut self, users: &[Arc<User>]) {
-        self.engine
-            .close_clients_of(self.session, |user| users.iter().any(|gone| gone.name() == user.name()));
+        self.engine.close_clients_of(self.session, |name| users.iter().any(|gone| &**gone.name() == name));
     }
 
     fn log(&mut self) -> &mut Log {

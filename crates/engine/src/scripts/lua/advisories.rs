@@ -1,7 +1,16 @@
 //! Tests for the published faults of Lua 5.1 and of Redis's scripting, which SECURITY.md lists.
 
+use std::cell::Cell;
+use std::sync::Arc;
+
+use redoubt_wire::log::Level;
+
 use super::Lua;
+use crate::Engine;
+use crate::scripts::Outside;
+use crate::scripts::run::Family;
 use crate::scripts::tests::eval;
+use crate::session::ClientId;
 use crate::testing::Harness;
 
 /// Requires that the reply to each script contains the text beside it.
@@ -147,4 +156,62 @@ fn a_script_cannot_put_a_second_reply_into_a_line() {
         let breaks = reply.iter().filter(|byte| matches!(byte, b'\r' | b'\n'));
         assert_eq!(breaks.count(), 2, "{script}: {}", reply.escape_ascii());
     }
+}
+
+/// Another client, which answers the first BUSY with SCRIPT KILL.
+#[derive(Debug)]
+struct Killer;
+
+impl Outside for Killer {
+    fn lend(&self, engine: &mut Engine) {
+        engine.scripts.busy.as_mut().expect("the script is busy").kill(Family::Scripts).unwrap();
+    }
+
+    fn start_debugger(&self, _: ClientId) -> std::io::Result<()> {
+        Err(std::io::ErrorKind::Unsupported.into())
+    }
+
+    fn log(&self, _: Level, _: &str) {}
+
+    fn sleep(&self, _: u64) {}
+}
+
+/// Each of these would run for minutes or longer within one function of C, or in coroutines that are each short.
+#[test]
+fn a_script_can_be_killed_wherever_it_spends_its_time() {
+    thread_local!(static NOW_NS: Cell<u64> = const { Cell::new(0) });
+    let mut h = Harness::new();
+    h.run("CONFIG SET busy-reply-threshold 2000");
+    h.engine.scripts.outside = Some(Arc::new(Killer));
+    // Each look at the clock takes a millisecond.
+    h.engine.driver.ticks = || NOW_NS.replace(NOW_NS.get() + 1_000_000);
+    let doubled = "local a = 'a' for i = 1, 23 do a = a .. a end";
+    for script in [
+        "return ('a' .. (' '):rep(300000) .. 'b'):match('^%s*(.-)%s*$')",
+        "return ('a'):rep(40):gsub(('a?'):rep(40) .. ('a'):rep(41), '')",
+        "for _ in ('('):rep(500000):gmatch('%b()') do end",
+        "return a:find('(a*)%1b')",
+        "return a:find(a:sub(#a / 2) .. 'b', 1, true)",
+        "return a:gsub('', ('%0'):rep(100000))",
+        "return (''):rep(2^31 - 1) .. (''):rep(2^31 - 1)",
+        "table.insert({}, 2 - 2^31, 1)",
+        "local function walk(depth) for _ = 1, depth > 0 and 50 or 0 do coroutine.wrap(walk)(depth - 1) end end walk(9)",
+        "local function walk(depth) for _ = 1, depth > 0 and 50 or 0 do \
+         coroutine.resume(coroutine.create(walk), depth - 1) end end walk(9)",
+    ] {
+        let reply = eval(&mut h, &format!("{doubled} {script}"));
+        assert!(reply.contains("Script killed by user"), "{script}: {reply:.200}");
+    }
+    assert_eq!(eval(&mut h, "return (' a '):match('^%s*(.-)%s*$')"), "$1 a");
+}
+
+#[test]
+fn no_text_shows_an_address() {
+    assert_replies(&[
+        ("return tostring({})", "table: <opaque>"),
+        ("return tostring(redis.call)", "function: <opaque>"),
+        ("return tostring(coroutine.create(function() end))", "thread: <opaque>"),
+        ("return tostring(cjson.null)", "userdata: (nil)"),
+        ("return tostring(setmetatable({}, {__tostring = function() return 'own' end}))", "own"),
+    ]);
 }
