@@ -3,4 +3,5 @@
 mod configuration;
 mod declared;
 mod demo;
+mod memory;
 mod snapshots;

@@ -223,7 +223,7 @@ impl Engine {
         let (command, args) = (wait.command.command, wait.command.args());
         let executed = match self.gates(&session, command, &args) {
             Ok(()) => {
-                let executed = self.call(&mut session, command, &args, &mut reply, Caller::Client);
+                let executed = self.call_in_room(&mut session, command, &args, &mut reply, Caller::Client);
                 self.end_unit(&mut session);
                 executed
             }
@@ -245,7 +245,7 @@ impl Engine {
                 reply.buf.clear();
             } else if reply.is_cut() {
                 reply.buf = Vec::new();
-                self.close_session_for_room(&mut session);
+                self.replace_cut(&mut session, command.has(Flags::WRITE), &mut reply);
             }
             self.running.append_own_pushes(0, &mut reply);
             if wait.kind == Kind::Stream {

@@ -37,6 +37,8 @@ pub struct Sessions {
     period_began_ms: u64,
     /// Bytes of buffers whose clients were evicted, and which their connections have yet to free. The driver keeps it up to date.
     pub leaving_bytes: usize,
+    /// Bytes that clients hold which are owed their replies (`room.rs`). The driver keeps it up to date.
+    pub owed_bytes: usize,
     /// Bytes of spare buffers that are kept for the next client. The driver updates this count.
     pub spare_bytes: usize,
 }

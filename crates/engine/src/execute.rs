@@ -272,17 +272,18 @@ impl Batch<'_> {
         }
     }
 
-    /// Drops the reply at `start`, which has passed its limit, and closes the client. Only the tasks that do more than
-    /// answer are still carried out.
+    /// Drops the reply at `start`, which has passed its limit, and refuses the command or closes the client. Only the
+    /// tasks that do more than answer are still carried out.
     #[cold]
     fn drop_cut_reply(&mut self, start: usize, reply: &mut Reply) {
         reply.buf.truncate(start);
         let holes = &mut self.engine.running.holes;
         holes.retain(|hole| !matches!(hole.task, Task::Send(_) | Task::Work(_)));
         holes.iter_mut().for_each(|hole| hole.at = hole.at.min(start));
-        (self.silent, self.is_cut) = (true, true);
         let session = self.session.as_mut().expect("a batch holds its session until it is dropped");
-        self.engine.close_session_for_room(session);
+        self.is_cut = self.engine.replace_cut(session, Engine::may_have_written(session), reply);
+        self.silent = reply.buf.len() == start;
+        session.was_refused = true;
     }
 
     /// Handles the last command's consequences for clients that wait for keys or cache them. Its reply begins at
@@ -348,7 +349,7 @@ impl Engine {
         let executed = match admitted {
             Ok(command) => {
                 let caller = if self.running.applying { Caller::Master } else { Caller::Client };
-                let executed = self.call(session, command, args, reply, caller);
+                let executed = self.call_in_room(session, command, args, reply, caller);
                 self.end_unit(session);
                 executed
             }

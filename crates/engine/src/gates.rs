@@ -8,6 +8,7 @@ use super::commands::spec::Flags;
 use super::error::{self, CommandError};
 use super::insync::{is_about_keys, refused};
 use super::load::Loading;
+use super::room::AFTER_REFUSAL;
 use super::session::{Class, Session};
 use super::transaction::Queued;
 use super::{Engine, Role};
@@ -133,6 +134,9 @@ impl Engine {
             return Err(error::no_permission(&denied.text(session.user(), &command.full_name)));
         }
         self.route(session, command, args, flags)?;
+        if session.was_refused && flags.has(Flags::WRITE) {
+            return Err(AFTER_REFUSAL);
+        }
         if let Some(busy) = &self.scripts.busy {
             if !command.has(Flags::ALLOW_BUSY) {
                 return Err(busy.error());

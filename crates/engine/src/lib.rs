@@ -163,7 +163,7 @@ impl Engine {
             settings: Settings { config, ledger: None, debug: DebugSwitches::default(), member_seed },
             figures: Figures::default(),
             running: Running::default(),
-            driver: Driver { boot_ms: || 0, memory_used: || 0, ticks, courier: None },
+            driver: Driver { boot_ms: || 0, memory_used: || 0, host_bytes: usize::MAX, ticks, courier: None },
             cluster: None,
             effects: Effects::default(),
             changes: changes::Changes::default(),

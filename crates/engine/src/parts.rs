@@ -262,6 +262,12 @@ pub struct Running {
 }
 
 impl Running {
+    /// Whether `maxmemory-clients` limits the running command.
+    #[inline]
+    pub(crate) fn has_limited_room(&self) -> bool {
+        self.room.is_some_and(|room| room != usize::MAX)
+    }
+
     /// The length of the running command's reply, which begins at `start`, with the strings that it has left as holes.
     #[inline]
     pub(crate) fn reply_bytes(&self, start: usize, reply: &Reply) -> usize {
@@ -282,6 +288,8 @@ pub struct Driver {
     pub boot_ms: fn() -> u64,
     /// Returns how many bytes the process has allocated; this is compared with `maxmemory`.
     pub memory_used: fn() -> usize,
+    /// The memory that the host gives the process at most, in bytes.
+    pub host_bytes: usize,
     /// Reads a monotonic counter in ns; it only times commands.
     pub(crate) ticks: fn() -> u64,
     /// The courier that sends the keys of MIGRATE; without it no target can be reached.

@@ -1,24 +1,44 @@
-//! The room that one command has for its reply, its messages and its working copies.
+//! The memory of running commands: the room that one has for its reply, its messages and its working copies.
 //!
 //! A short command can name a long value thousands of times, so a limit that is checked after the command comes too late.
-//! Each reply therefore gets its limit before the handler runs, and [`Reply`] drops all that is written beyond it. The
-//! handler still runs to its end, so a transaction stays atomic. Then the client is closed, as in Redis: an error would
-//! tell it that the command has not run.
+//! Each reply therefore gets its limit before the handler runs, and [`Reply`] drops all that is written beyond it.
+//! Working copies, and the elements that a pop takes away, are paid from a `Budget` before anything changes.
 //!
-//! Working copies, and the elements that a pop takes away, are paid from a `Budget` before anything changes. So there the
-//! command can fail, and its client is told.
+//! All rooms come from the memory that the node has left, so commands that run side by side share it. Three rules keep
+//! a limit from destroying data:
+//!
+//! 1. **A command, transaction or script is refused only before its first write.** From then on it has the host's memory.
+//! 2. **A client that has written is *owed* its replies**, and is not closed for their size. The more all such clients
+//!    leave unread, the less room new commands get.
+//! 3. **No write follows a refused read** in a transaction or a pipeline, since it may delete what the read was to fetch.
+
+#[cfg(test)]
+mod tests;
+mod transaction;
 
 use redoubt_wire::resp::reply::Reply;
 
 use crate::Engine;
-use crate::commands::client;
+use crate::commands::spec::Flags;
+use crate::commands::{Command, client};
 use crate::config::Share;
 use crate::error::{CommandError, Handled};
+use crate::execute::{Caller, Executed};
 use crate::request::Output;
 use crate::session::{Class, ClientId, Session};
 
 /// The room under any `maxmemory-clients`. A socket can take this much at once, and the client then holds nothing.
 const LEAST_BYTES: usize = 8 << 20;
+/// The room that is left when owed replies have taken all that they may.
+const LAST_BYTES: usize = 64 << 10;
+
+/// The beginning of each error that refuses a command for lack of room.
+const REFUSAL: &str = "OOM The command needs more than";
+/// The error of a write that follows such a refusal.
+pub(crate) const AFTER_REFUSAL: CommandError = CommandError(std::borrow::Cow::Borrowed(
+    "OOM The write is refused, since it follows a command that was refused for lack of memory, and might delete what that \
+     command was to read.",
+));
 
 /// The time after which replies to blocked clients count as sent, although the driver has not said so.
 const ANSWERS_MS: u64 = 1000;
@@ -39,6 +59,15 @@ impl Budget {
         Budget { room, spent: 0, is_for_lua: false }
     }
 
+    /// The part of this budget that elements may take which are removed, and so have to fit into `reply`.
+    pub fn to_pop(self, reply: &Reply, is_for_lua: bool) -> Budget {
+        if reply.is_cut() && !is_for_lua {
+            // Nobody would hear of a refusal, so the transaction stays whole.
+            return self;
+        }
+        Budget { is_for_lua, ..Budget::of(self.room.min(reply.room())) }
+    }
+
     /// Whether it is worth while to measure anything.
     #[inline]
     pub fn is_limited(&self) -> bool {
@@ -49,7 +78,7 @@ impl Budget {
     #[inline]
     pub fn spend(&mut self, bytes: usize) -> Handled {
         self.spent = self.spent.saturating_add(bytes);
-        if self.spent > self.room { Err(self.refusal()) } else { Ok(()) }
+        if self.spent > self.room { Err(refusal(self.room)) } else { Ok(()) }
     }
 
     /// Counts an element of `len` bytes that goes into the reply. A client is measured by its buffer, which fits the
@@ -64,14 +93,26 @@ impl Budget {
     pub fn spend_on_copy(&mut self, len: usize) -> Handled {
         self.spend_on_reply(len).and_then(|()| self.spend(len + 32))
     }
+}
 
-    #[cold]
-    fn refusal(&self) -> CommandError {
-        CommandError::new(format!(
-            "OOM The command needs more than the {} bytes that maxmemory-clients, and in a script lua-memory-limit, leaves \
-             for its work. Ask for less at a time, or raise that limit.",
-            self.room
-        ))
+#[cold]
+fn refusal(room: usize) -> CommandError {
+    CommandError::new(format!(
+        "{REFUSAL} the {room} bytes that maxmemory-clients, and in a script lua-memory-limit, leaves for its work. Ask for \
+         less at a time, or raise that limit."
+    ))
+}
+
+/// Whether an encoded reply says that its command or script has lacked room.
+pub fn is_refusal(reply: &[u8]) -> bool {
+    let Some(error) = reply.strip_prefix(b"-") else { return false };
+    error.starts_with(REFUSAL.as_bytes()) || memchr::memmem::find(error, b"not enough memory").is_some()
+}
+
+impl Command {
+    /// Whether a call may change data.
+    fn may_write(&self) -> bool {
+        self.has(Flags::WRITE) || self.runs_script() && !self.has(Flags::READONLY)
     }
 }
 
@@ -93,28 +134,6 @@ impl Answers {
 }
 
 impl Engine {
-    /// The part of a limited `budget` that elements may take which are removed, and so have to reach the client.
-    pub(crate) fn narrow_to_pop(
-        &self,
-        budget: Budget,
-        reply: &Reply,
-        in_exec: bool,
-        in_script: bool,
-    ) -> Budget {
-        if in_script {
-            return Budget { is_for_lua: true, ..Budget::of(budget.room.min(reply.room())) };
-        } else if reply.is_cut() {
-            // Nobody would hear of a refusal, so the transaction stays whole.
-            return budget;
-        }
-        // Unless memory is plentiful, a client that holds more than the share of all is closed.
-        let share = self.settings.config.clients_limit().unwrap_or(usize::MAX).max(LEAST_BYTES);
-        let room = if budget.room / 4 >= share { budget.room } else { share };
-        // The pops of a transaction fill half of the reply at most, which leaves room for the errors of the others.
-        let held = if in_exec { reply.buf.len() } else { 0 };
-        Budget::of(room.saturating_sub(held).min(reply.room()).saturating_sub(held))
-    }
-
     /// Whether the next blocked reader of a stream has to wait until the earlier ones have taken their replies.
     pub(crate) fn puts_off_reader(&mut self, client: ClientId) -> bool {
         let room = self.clients.sessions.get(client).map_or(usize::MAX, |session| self.memory_room(session));
@@ -137,20 +156,6 @@ impl Engine {
         goes_on
     }
 
-    /// Fails if a script that began with `before` bytes in use has taken more than its room, and the node is a fifth beyond
-    /// `maxmemory`. Its effects stay in memory until it ends, and are then copied into the stream.
-    pub(crate) fn script_may_grow(&self, before: usize) -> Handled {
-        let (used, most) = ((self.driver.memory_used)(), self.settings.config.maxmemory as usize);
-        let has_grown = self.running.room.is_some_and(|room| used.saturating_sub(before) > room);
-        if has_grown && used.saturating_sub(most) > most / 5 {
-            return Err(CommandError::new(
-                "OOM The script has taken the node a fifth beyond maxmemory. Its earlier writes stay. Write less in one \
-                 script, or raise maxmemory.",
-            ));
-        }
-        Ok(())
-    }
-
     /// The bytes that one command of `session` may take under `maxmemory-clients`.
     #[inline]
     pub(crate) fn memory_room(&self, session: &Session) -> usize {
@@ -158,16 +163,67 @@ impl Engine {
         let Some(share) = config.clients_limit().filter(|_| !session.no_evict && !is_member(session)) else {
             return usize::MAX;
         };
-        // `auto` also gives what is left up to a fifth beyond `maxmemory`, halved since a growing buffer is copied.
-        let left = if config.maxmemory_clients == Share::Auto { self.memory_to_spare() / 2 } else { 0 };
-        share.max(left).max(LEAST_BYTES)
+        let least = share.max(LEAST_BYTES).min(self.may_still_owe().max(LAST_BYTES));
+        least.max(self.room_up_to(120))
     }
 
-    /// The bytes that are left up to a fifth beyond `maxmemory`.
+    /// What `auto` leaves to a command up to `percent` of `maxmemory`. It is half of the free bytes, since a growing
+    /// buffer is copied.
     #[inline]
-    pub(crate) fn memory_to_spare(&self) -> usize {
-        let most = self.settings.config.maxmemory;
-        (most.saturating_add(most / 5) as usize).saturating_sub((self.driver.memory_used)())
+    fn room_up_to(&self, percent: u64) -> usize {
+        let config = &self.settings.config;
+        if config.maxmemory_clients != Share::Auto {
+            return 0;
+        }
+        let most = (config.maxmemory / 100).saturating_mul(percent) as usize;
+        most.saturating_sub((self.driver.memory_used)()) / 2
+    }
+
+    /// The room of work that has written, and so has to finish: half of what the host has left.
+    pub(crate) fn room_to_finish(&self) -> usize {
+        (self.driver.host_bytes.saturating_sub((self.driver.memory_used)()) / 2).max(LEAST_BYTES)
+    }
+
+    /// The bytes by which the owed replies may still grow. They may take what the data leave of `maxmemory`, and half
+    /// of it again.
+    #[inline]
+    fn may_still_owe(&self) -> usize {
+        let (config, owed) = (&self.settings.config, self.clients.sessions.owed_bytes);
+        if owed == 0 {
+            return usize::MAX;
+        }
+        let maxmemory = config.maxmemory as usize;
+        let unused = maxmemory.saturating_sub((self.driver.memory_used)().saturating_sub(owed));
+        let beyond = (maxmemory / 2).max(config.clients_limit().unwrap_or(0)).max(2 * LEAST_BYTES);
+        unused.saturating_add(beyond).saturating_sub(owed)
+    }
+
+    /// Whether the owed replies have taken all that they may, so that their clients have to read before they go on.
+    pub fn owes_too_much(&self) -> bool {
+        self.may_still_owe() == 0
+    }
+
+    /// Whether a transaction or script may make its first write, after which nothing limits its reply.
+    pub(crate) fn may_begin_writes(&self) -> Handled {
+        if self.running.has_limited_room() && self.owes_too_much() {
+            return Err(CommandError::new(
+                "OOM Unread replies to writes have filled the node's memory. CLIENT LIST shows who holds them, as omem: let \
+                 those clients read, or close them.",
+            ));
+        }
+        Ok(())
+    }
+
+    /// Fails if a script that began with `before` bytes in use has exhausted the host's memory. Its effects stay in
+    /// memory until it ends, and are then copied into the stream.
+    pub(crate) fn script_may_grow(&self, before: usize) -> Handled {
+        let grown = (self.driver.memory_used)().saturating_sub(before);
+        if self.running.has_limited_room() && grown / 2 > self.room_to_finish() {
+            return Err(CommandError::new(
+                "OOM The script has used up the memory of the host. Its earlier writes stay. Write less in one script.",
+            ));
+        }
+        Ok(())
     }
 
     /// The hard `client-output-buffer-limit` of `session`.
@@ -185,9 +241,37 @@ impl Engine {
         let room = self.memory_room(session);
         self.running.room = Some(room);
         // Unread replies that take more than the room already must not be copied into a buffer of twice the size.
-        let unmoved =
-            if reply.buf.len() > room { reply.buf.capacity() - reply.buf.len() } else { usize::MAX };
+        let is_full = reply.buf.len() > room && !session.is_owed;
+        let unmoved = if is_full { reply.buf.capacity() - reply.buf.len() } else { usize::MAX };
         reply.limit_to(room.min(unmoved).min(self.output_room(session)));
+    }
+
+    /// Lets the reply to a write take the host's memory, up to the `client-output-buffer-limit` that the operator has set.
+    pub(crate) fn give_room_to_finish(&self, session: &Session, reply: &mut Reply) {
+        if self.running.has_limited_room() && !reply.is_cut() {
+            reply.limit_to(self.room_to_finish().min(self.output_room(session)));
+        }
+    }
+
+    /// Calls a client's command. One that removes data may be refused by its budget, but its reply is not cut.
+    #[inline(always)]
+    pub(crate) fn call_in_room(
+        &mut self,
+        session: &mut Session,
+        command: &'static Command,
+        args: &[&[u8]],
+        reply: &mut Reply,
+        caller: Caller,
+    ) -> Executed {
+        let removes = self.running.has_limited_room() && command.removes.applies_to(args, caller);
+        if removes {
+            self.give_room_to_finish(session, reply);
+        }
+        let executed = self.call(session, command, args, reply, caller);
+        if removes && !reply.is_cut() {
+            self.give_room(session, reply);
+        }
+        executed
     }
 
     /// The bytes that a reply to `client` may take, if the driver builds it.
@@ -203,6 +287,47 @@ impl Engine {
             self.close_session_for_room(&mut session);
             self.clients.sessions.put(session);
         }
+    }
+
+    /// Handles a `reply` to a read of `client` that the driver has built, and that was cut. Returns what to send instead.
+    #[cold]
+    pub fn replace_cut_reply(&mut self, client: ClientId, mut reply: Reply) -> Vec<u8> {
+        reply.buf = Vec::new();
+        if let Some(mut session) = self.clients.sessions.take(client) {
+            self.replace_cut(&mut session, false, &mut reply);
+            self.clients.sessions.put(session);
+        }
+        reply.buf
+    }
+
+    /// Handles a reply that was cut, and is taken out of `reply` again. Its client is closed, as in Redis, unless that
+    /// would drop replies that it is owed. Returns whether it was closed.
+    #[cold]
+    pub(crate) fn replace_cut(
+        &mut self,
+        session: &mut Session,
+        may_have_written: bool,
+        reply: &mut Reply,
+    ) -> bool {
+        let room = self.memory_room(session);
+        if !session.is_owed || self.output_room(session) <= room {
+            self.close_session_for_room(session);
+            return true;
+        }
+        if may_have_written {
+            // An error would say that the command has not run.
+            session.close_asap = true;
+        } else {
+            self.figures.stats.count_error("OOM");
+            reply.limit_to(usize::MAX);
+            reply.error(&refusal(room).0);
+        }
+        false
+    }
+
+    /// Whether the last command of `session` may have changed data.
+    pub(crate) fn may_have_written(session: &Session) -> bool {
+        session.last_command.is_none_or(|command| command.may_write() || command.spec.name == "exec")
     }
 
     /// [`Engine::close_for_room`] for a session that is taken out of the registry.
@@ -236,6 +361,3 @@ pub fn output_overrun_line(client: &str) -> String {
 fn is_member(session: &Session) -> bool {
     matches!(session.class, Class::Master | Class::Replica)
 }
-
-#[cfg(test)]
-mod tests;

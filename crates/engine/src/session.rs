@@ -132,6 +132,10 @@ pub struct Session {
     pub write_offset: u64,
     /// The client's last command has removed data (`removal.rs`), and the driver has not taken note yet.
     pub(crate) has_removed: bool,
+    /// The client has written since the driver last found all its replies sent (`room.rs`).
+    pub is_owed: bool,
+    /// A command of the client's current pipeline was refused for lack of room, so its further writes are too.
+    pub was_refused: bool,
     /// Bytes of unparsed requests and of unsent replies, as the driver last reported them.
     pub buffers: Buffers,
 }
@@ -199,6 +203,8 @@ impl Session {
             replica: None,
             write_offset: 0,
             has_removed: false,
+            is_owed: false,
+            was_refused: false,
             buffers: Buffers::default(),
         }
     }
@@ -250,6 +256,7 @@ impl Session {
     /// Notes that all of the client's input is executed, so that its next command probably begins a new pipeline.
     #[inline]
     pub fn note_empty_input(&mut self) {
+        self.was_refused = false;
         if self.dismissal.is_none() {
             self.write_offset_at_rest = self.write_offset;
         }

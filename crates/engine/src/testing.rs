@@ -111,6 +111,8 @@ impl Harness {
         let mut reply = Reply::new(Protocol::Resp2);
         let mut batch = self.engine.begin(client, self.now_ms).expect("the client is connected");
         assert_ne!(batch.execute(args, &mut reply), Executed::Paused);
+        // The client takes each reply before it sends its next command.
+        (batch.session().is_owed, batch.session().was_refused) = (false, false);
         reply.buf
     }
 }

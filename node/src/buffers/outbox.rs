@@ -41,6 +41,8 @@ struct State {
     unblock: Option<Unblock>,
     /// The queued bytes include the reply that ends a wait for keys.
     answered: bool,
+    /// Replies to writes wait here or in the connection, so the client must not be closed for its memory.
+    is_owed: bool,
     /// The hold of that reply, if it carries removed data, and the number of queued bytes up to its end. It stays until
     /// the connection has barred the reply.
     removal: Option<(Hold, usize)>,
@@ -210,6 +212,22 @@ impl Outbox {
         self.state.lock().unsent = bytes;
     }
 
+    /// Notes that the connection holds replies to writes (`crates/engine/src/room.rs`).
+    pub fn owe(&self) {
+        self.state.lock().is_owed = true;
+    }
+
+    /// Notes that the connection has sent all its replies.
+    pub fn settle(&self) {
+        let mut state = self.state.lock();
+        state.is_owed &= state.answered;
+    }
+
+    /// Whether replies to writes wait here or in the connection.
+    pub fn is_owed(&self) -> bool {
+        self.state.lock().is_owed
+    }
+
     /// The bytes that wait here.
     pub fn waiting(&self) -> usize {
         self.state.lock().len()
@@ -226,14 +244,15 @@ impl Outbox {
     }
 
     /// Ends a blocked client's wait. An answer keeps its order among the bytes that others send, and waits for
-    /// `removal` if it carries removed data.
-    pub fn unblock(&self, how: EndOfWait, removal: Option<Hold>) {
+    /// `removal` if it carries removed data. It `is_owed` if its command has written.
+    pub fn unblock(&self, how: EndOfWait, removal: Option<Hold>, is_owed: bool) {
         let mut state = self.state.lock();
         match how {
             EndOfWait::Order(how) => state.unblock = Some(how),
             EndOfWait::Answer(mut bytes) | EndOfWait::Removal(mut bytes, _) => {
                 state.bytes.append(&mut bytes);
                 state.answered = true;
+                state.is_owed |= is_owed;
                 state.removal = removal.map(|hold| (hold, state.len()));
             }
         }
@@ -430,12 +449,12 @@ mod tests {
         let outbox = Outbox::default();
         let (mut cx, mut into) = (Context::from_waker(Waker::noop()), Vec::new());
         outbox.push(b"before ", &OutputLimit::default(), 0);
-        outbox.unblock(EndOfWait::Answer(b"answer ".to_vec()), None);
+        outbox.unblock(EndOfWait::Answer(b"answer ".to_vec()), None, false);
         outbox.push(b"behind", &OutputLimit::default(), 0);
         assert_eq!(outbox.poll(&mut cx, &mut into), Poll::Ready(Mail::Answer));
         assert_eq!(into, b"before answer behind");
         assert!(outbox.poll(&mut cx, &mut into).is_pending());
-        outbox.unblock(EndOfWait::Answer(Vec::new()), None);
+        outbox.unblock(EndOfWait::Answer(Vec::new()), None, false);
         assert_eq!(outbox.poll(&mut cx, &mut into), Poll::Ready(Mail::Answer), "it may be switched off");
     }
 
@@ -443,10 +462,10 @@ mod tests {
     fn an_order_to_end_a_wait_does_not_end_the_next() {
         let outbox = Outbox::default();
         let mut cx = Context::from_waker(Waker::noop());
-        outbox.unblock(EndOfWait::Order(Unblock::Timeout), None);
+        outbox.unblock(EndOfWait::Order(Unblock::Timeout), None, false);
         outbox.forget_unblock();
         assert!(outbox.poll(&mut cx, &mut Vec::new()).is_pending());
-        outbox.unblock(EndOfWait::Order(Unblock::Error), None);
+        outbox.unblock(EndOfWait::Order(Unblock::Error), None, false);
         assert_eq!(outbox.poll(&mut cx, &mut Vec::new()), Poll::Ready(Mail::Unblock(Unblock::Error)));
     }
 

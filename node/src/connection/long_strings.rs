@@ -69,6 +69,8 @@ impl<S: Socket> Connection<S> {
                 _ if stall == STALL && !self.may_copy(string.len().saturating_sub(sent)) => {
                     stall = LONG_STALL
                 }
+                // The string may be all that is left of a key, so its client is waited for as long as it stays.
+                Err(_) if stall == LONG_STALL && self.outbox.is_owed() => {}
                 Ok(Ok(None)) | Err(_) => return self.copy_string(string, sent),
             }
             if sent == string.len() + 2 {
@@ -122,7 +124,7 @@ impl<S: Socket> Connection<S> {
     /// Appends the string from byte `sent` on to the pending output, which then counts against the client's limits.
     /// Returns whether the connection stays open.
     fn copy_string(&mut self, string: &Blob, sent: usize) -> bool {
-        if !self.may_copy(string.len().saturating_sub(sent)) {
+        if !self.may_copy(string.len().saturating_sub(sent)) && !self.outbox.is_owed() {
             close_for_room(&self.client.shared, self.client.id);
             return false;
         }

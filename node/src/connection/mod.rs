@@ -130,6 +130,8 @@ pub struct Connection<S> {
     has_gathered: bool,
     /// [`Session::quits_on_errors`], as of the client's last batch.
     quits_on_errors: bool,
+    /// The outbox may count the client as owed its replies, and has to learn when they are sent.
+    may_be_owed: bool,
 }
 
 impl<S> Drop for Connection<S> {
@@ -162,6 +164,7 @@ impl<S: Socket> Connection<S> {
             is_slow: false,
             has_gathered: false,
             quits_on_errors: false,
+            may_be_owed: false,
         }
     }
 
@@ -200,7 +203,13 @@ impl<S: Socket> Connection<S> {
         let had_removed_data = self.wait_for_removed_data().await;
         match (is_orderly, self.dismissal) {
             (true, Some(_)) => self.part().await,
-            (true, None) => self.finish().await,
+            (true, None) => {
+                let lingers = self.may_be_owed && !self.input_ended;
+                self.finish().await;
+                if lingers {
+                    self.shut_down(true).await;
+                }
+            }
             (false, _) if had_removed_data => self.send_last().await,
             (false, _) => {}
         }
@@ -256,6 +265,14 @@ impl<S: Socket> Connection<S> {
                     // Sending a long string waits for nothing, so a pipeline of them would keep other clients out.
                     if !self.pending_input().is_empty() {
                         tokio::task::yield_now().await;
+                    }
+                }
+                TurnEnd::Unread => {
+                    if !Box::pin(self.wait_for_reader()).await {
+                        return None;
+                    }
+                    if self.closing {
+                        return Some(READ_BYTES);
                     }
                 }
                 TurnEnd::Paused => {
@@ -317,6 +334,7 @@ impl<S: Socket> Connection<S> {
                 return self.poll_messages(cx);
             }
             Poll::Ready(Mail::Answer) => {
+                self.may_be_owed = true;
                 self.outbox.bar(&mut work.replies, end, 1, self.client.shared.on_disk.reached());
                 // Like any other reply, a blocked command's reply is sent only after the replicas have been sent the
                 // changes that it reports.

@@ -92,7 +92,8 @@ impl<S: Socket> Connection<S> {
         self.shut_down(true).await;
     }
 
-    async fn shut_down(&mut self, lingers: bool) {
+    /// Ends the output. A connection that `lingers` discards its input for a moment, so that the last replies arrive.
+    pub(super) async fn shut_down(&mut self, lingers: bool) {
         let _ = self.socket.shutdown().await;
         if lingers {
             let _ = timeout(LINGER, tokio::io::copy(&mut self.socket, &mut tokio::io::sink())).await;

@@ -62,6 +62,16 @@ impl<S: Socket> Connection<S> {
         }
     }
 
+    /// Waits for a moment, or until the client has read its replies. Returns whether the connection stays open.
+    pub(super) async fn wait_for_reader(&mut self) -> bool {
+        match timeout(Duration::from_secs(1), self.wait(READ_BYTES, 0)).await {
+            Ok(Event::Close(Close::Now)) => return false,
+            Ok(Event::Close(Close::AfterReplies)) => self.closing = true,
+            Ok(_) | Err(_) => {}
+        }
+        true
+    }
+
     /// Bytes that wait to be sent.
     pub(super) fn waiting(&self) -> usize {
         self.work.as_ref().map_or(0, |work| work.replies.waiting())
@@ -135,6 +145,10 @@ impl<S: Socket> Connection<S> {
         // All that the socket has left is the client's memory, also what a barrier has released, and shared messages.
         let left = || replies.waiting() - replies.behind_barrier() + self.outbox.waiting();
         let (unsent, charged) = if result.is_pending() { (left(), replies.charged()) } else { (0, 0) };
+        if self.may_be_owed && replies.is_empty() {
+            self.may_be_owed = false;
+            self.outbox.settle();
+        }
         if unsent == 0 {
             self.overrun = Overrun::default();
             self.output_timeout = None;

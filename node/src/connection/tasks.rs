@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use redoubt_engine::commands::work::Work;
 use redoubt_engine::config::ChangeError;
 use redoubt_engine::request::Task;
 use redoubt_engine::session::{ClientId, Session};
@@ -16,7 +17,7 @@ use crate::persistence::reload::{reload, reload_append_only_file};
 use crate::persistence::save::{SaveError, background_save, save, save_flushed};
 use crate::settings::acl::{self, load_users, save_users};
 use crate::settings::config::{apply_config, rewrite_config, undo_config};
-use crate::shared::{SHUTDOWN_FAILED, Shared};
+use crate::shared::{SHUTDOWN_FAILED, SLOW_COMMANDS, Shared};
 use crate::worker::blocking;
 
 /// The longest time that a Sentinel waits for its CONFIG REWRITE.
@@ -115,28 +116,39 @@ pub async fn perform(shared: &Arc<Shared>, client: ClientId, task: Task, protoco
                 }
             }
         }
-        Task::Work(mut work) => {
-            let room = shared.lock().engine.reply_room(client);
-            reply.limit_to(room);
-            while work.turn(&shared.lock().engine, room) {
-                tokio::task::yield_now().await;
-            }
-            let answer = move || {
-                work.answer(&mut reply);
-                reply
-            };
-            reply = blocking(answer).await;
-            if reply.is_cut() {
-                close_for_room(shared, client);
-                return Vec::new();
-            }
-        }
+        Task::Work(work) => return carry_out(shared, client, *work, reply).await,
         Task::Migrate(courier, parcel) => migrate(shared, client, courier, parcel, &mut reply).await,
         Task::Handover(request) => answer_handover(shared, client, *request, &mut reply).await,
         Task::Import(piece) => import(shared, client, *piece, &mut reply).await,
         Task::Wait(wait) => wait_for_replicas(shared, wait, &mut reply).await,
     }
     reply.buf
+}
+
+/// Carries out a slow command, and returns its encoded reply. A few run at a time. One that is under a memory limit runs
+/// alone, since its room is all that the node has left.
+async fn carry_out(shared: &Arc<Shared>, client: ClientId, mut work: Work, mut reply: Reply) -> Vec<u8> {
+    let is_limited = shared.visit().engine.settings.config.clients_limit().is_some();
+    let _places = shared.slow_commands.acquire_many(if is_limited { SLOW_COMMANDS } else { 1 }).await;
+    let room = shared.lock().engine.reply_room(client);
+    reply.limit_to(room);
+    while work.turn(&shared.lock().engine, room) {
+        tokio::task::yield_now().await;
+    }
+    let answer = move || {
+        work.answer(&mut reply);
+        // A client is measured by its buffer.
+        reply.buf.shrink_to_fit();
+        reply
+    };
+    let reply = blocking(answer).await;
+    if !reply.is_cut() {
+        return reply.buf;
+    }
+    let mut core = shared.visit();
+    let instead = core.engine.replace_cut_reply(client, reply);
+    let _ = shared.deliver(&mut core);
+    instead
 }
 
 /// CONFIG REWRITE. A Sentinel sends it with each change of role, and its PING and INFO wait behind it. So a slow disk

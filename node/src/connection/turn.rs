@@ -33,6 +33,8 @@ pub(super) enum TurnEnd {
     More,
     /// The reply has holes that must be filled first. Boxed, since every connection's task has room for a `TurnEnd`.
     Holes(Box<Holes>),
+    /// The node is short of memory, so the client has to read its replies before more of its commands run.
+    Unread,
     /// A pause holds the next command back.
     Paused,
     /// The last command waits for keys, up to this Unix time in ms if it has a limit.
@@ -62,6 +64,9 @@ impl<S: Socket> Connection<S> {
         let mut core = self.client.shared.visit();
         if replies.is_in_doubt() {
             return (TurnEnd::More, false);
+        }
+        if self.may_be_owed && self.unsent > 0 && core.engine.owes_too_much() {
+            return (TurnEnd::Unread, false);
         }
         // Another thread may have queued messages since the read. They must not follow the reply to UNSUBSCRIBE.
         let end = replies.position();
@@ -106,6 +111,7 @@ impl<S: Socket> Connection<S> {
             ..replies.buffers(self.unsent)
         };
         batch.session().blocked = false;
+        batch.session().is_owed &= self.may_be_owed;
         self.limit = *batch.output_limit();
         let mut turn = TurnEnd::More;
         let first = replies.position();
@@ -201,6 +207,10 @@ impl<S: Socket> Connection<S> {
             _ => input.free(),
         };
         let (replica, dismissal) = (batch.session().replica, batch.session().dismissal);
+        if batch.session().is_owed {
+            self.may_be_owed = true;
+            self.outbox.owe();
+        }
         self.quits_on_errors = batch.session().quits_on_errors();
         drop(batch);
         input.return_scratch(if let TurnEnd::Idle(missing) = turn { missing } else { 0 });

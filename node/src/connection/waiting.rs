@@ -9,6 +9,7 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use redoubt_engine::request::{Task, Unblock};
+use redoubt_engine::room::is_refusal;
 use redoubt_engine::wait::Wait;
 use redoubt_wire::resp::reply::Reply;
 use socket2::SockRef;
@@ -98,6 +99,12 @@ impl<S: Socket> Connection<S> {
                     done.await
                 }
             };
+            if is_refusal(&bytes)
+                && !self.pending_input().is_empty()
+                && let Some(session) = shared.visit().engine.clients.sessions.get_mut(self.client.id)
+            {
+                session.was_refused = true;
+            }
             if let (Some(work), false) = (&mut self.work, silent) {
                 let hold = sees_keys.then(|| hold_late_answer(&shared)).flatten();
                 let count = usize::from(!in_reply && !bytes.is_empty());

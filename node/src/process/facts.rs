@@ -21,6 +21,24 @@ static SYSTEM_BYTES: LazyLock<usize> = LazyLock::new(|| {
     text.lines().find_map(kib).unwrap_or(0) * 1024
 });
 
+/// The memory that the process may take, in bytes: the machine's, or the lowest limit of its control groups.
+pub fn host_bytes() -> usize {
+    let mut least = if *SYSTEM_BYTES > 0 { *SYSTEM_BYTES } else { usize::MAX };
+    for line in std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default().lines() {
+        let (root, file, group) = match (line.strip_prefix("0::"), line.split_once(":memory:")) {
+            (Some(group), _) => ("/sys/fs/cgroup", "memory.max", group),
+            (_, Some((_, group))) => ("/sys/fs/cgroup/memory", "memory.limit_in_bytes", group),
+            _ => continue,
+        };
+        for group in Path::new(group).ancestors() {
+            let text =
+                std::fs::read_to_string(format!("{root}{}/{file}", group.display())).unwrap_or_default();
+            least = least.min(text.trim().parse().unwrap_or(usize::MAX));
+        }
+    }
+    least
+}
+
 /// The process as it was started; `listeners` and `supervisor` as INFO shows them.
 pub fn process(
     config_file: Option<&Path>,

@@ -4,6 +4,9 @@
 //! A client is measured wherever its buffers grow: after its batch, when its socket takes no more, and when others send
 //! to it. Nothing reports when they shrink, so the sum is an upper bound. All clients are measured again before any is
 //! closed. Messages that several clients share count once, and are divided among their holders only then.
+//!
+//! A client that is owed replies to its writes is not closed, since they may be the only copy of a job. The engine gets
+//! the sum of these clients, and leaves less room to new commands instead (`crates/engine/src/room.rs`).
 
 use std::collections::HashMap;
 
@@ -20,18 +23,24 @@ use crate::clock;
 /// The last measured memory of the clients that hold any.
 #[derive(Debug, Default)]
 pub struct ClientMemory {
-    weights: HashMap<ClientId, usize, ahash::RandomState>,
-    total: usize,
+    closable: Weights,
+    owed: Weights,
     /// The shared messages of clients that are never closed, in bytes.
     exempt_mail: usize,
     /// Clients that were closed, and the bytes of their buffers.
     leaving: Vec<(ClientId, usize)>,
 }
 
-impl ClientMemory {
-    /// Records that the client now holds `bytes` bytes.
-    pub(crate) fn set(&mut self, id: ClientId, bytes: usize) {
-        let before = if bytes > 0 { self.weights.insert(id, bytes) } else { self.weights.remove(&id) };
+/// The bytes of some clients, and their sum.
+#[derive(Debug, Default)]
+struct Weights {
+    each: HashMap<ClientId, usize, ahash::RandomState>,
+    total: usize,
+}
+
+impl Weights {
+    fn set(&mut self, id: ClientId, bytes: usize) {
+        let before = if bytes > 0 { self.each.insert(id, bytes) } else { self.each.remove(&id) };
         self.total = self.total - before.unwrap_or(0) + bytes;
     }
 }
@@ -42,12 +51,23 @@ impl Core {
     pub(crate) fn weigh_client(&mut self, id: ClientId) {
         let Some(limit) = self.room_for_clients() else { return };
         let bytes = self.engine.clients.sessions.get(id).map_or(0, |session| self.weight(session));
-        self.client_memory.set(id, bytes);
-        if self.client_memory.total + shared_mail::all_bytes().saturating_sub(self.client_memory.exempt_mail)
-            > limit
-        {
+        self.note_weight(id, bytes);
+        let ClientMemory { closable, exempt_mail, .. } = &self.client_memory;
+        if closable.total + shared_mail::all_bytes().saturating_sub(*exempt_mail) > limit {
             self.evict_clients();
         }
+    }
+
+    /// Records that the client now holds `bytes` bytes.
+    pub(crate) fn note_weight(&mut self, id: ClientId, bytes: usize) {
+        let owed = if self.is_owed(id) { bytes } else { 0 };
+        self.client_memory.closable.set(id, bytes - owed);
+        self.client_memory.owed.set(id, owed);
+        self.engine.clients.sessions.owed_bytes = self.client_memory.owed.total;
+    }
+
+    fn is_owed(&self, id: ClientId) -> bool {
+        self.outboxes.get(&id).is_some_and(|outbox| outbox.is_owed())
     }
 
     /// Exempts a reply buffer of `bytes` from `maxmemory`, in place of the `earlier` exemption. The socket may take all of
@@ -65,9 +85,11 @@ impl Core {
         if self.engine.scripts.is_busy() {
             return;
         }
-        if let Some(limit) = self.room_for_clients() {
-            self.close_heaviest(limit);
+        match self.room_for_clients() {
+            Some(limit) => self.close_heaviest(limit),
+            None => self.client_memory.owed = Weights::default(),
         }
+        self.engine.clients.sessions.owed_bytes = self.client_memory.owed.total;
         let leaving = &mut self.client_memory.leaving;
         leaving.retain(|(id, _)| self.outboxes.contains_key(id));
         self.engine.clients.sessions.leaving_bytes = leaving.iter().map(|(_, bytes)| bytes).sum();
@@ -97,9 +119,12 @@ impl Core {
         let (mut kept, mut kept_bytes) =
             (ClientMemory { leaving, exempt_mail, ..ClientMemory::default() }, 0);
         for (bytes, id, share) in weights {
-            if kept_bytes + bytes <= limit {
+            if self.is_owed(id) {
+                kept.owed.set(id, bytes);
+                kept.exempt_mail += share;
+            } else if kept_bytes + bytes <= limit {
                 kept_bytes += bytes;
-                kept.set(id, bytes - share);
+                kept.closable.set(id, bytes - share);
             } else if let (Some(session), Some(outbox)) =
                 (self.engine.clients.sessions.get(id), self.outboxes.get(&id))
             {
@@ -271,5 +296,37 @@ mod tests {
         stage.run("CONFIG SET maxmemory-clients auto");
         assert_eq!(closed_at(|| 23_000_000), 1);
         assert_eq!(stage.run("EXISTS k"), ":1\r\n", "no key goes for a buffer that is about to be freed");
+    }
+
+    #[tokio::test]
+    async fn a_full_node_closes_no_worker_that_has_yet_to_read_its_job() {
+        let stage = Stage::new(Config::default());
+        let job = "x".repeat(2_000_000);
+        stage.run("CONFIG SET maxmemory 20000000");
+        let (mut connection, _, mut blocked) = stage.connect();
+        tokio::spawn(async move { connection.serve().await });
+        blocked.write_all(b"BLPOP jobs 0\r\n").await.unwrap();
+        while !stage.run("INFO clients").contains("blocked_clients:1") {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+        stage.shared.lock().engine.driver.memory_used = || 19_000_000;
+        stage.run(&format!("RPUSH jobs {job} {job} {job} {job}"));
+        stage.run(&format!("SET last {job}"));
+        let mut workers = vec![blocked];
+        for lines in [
+            "LPOP jobs",
+            "MULTI\r\nLRANGE jobs 0 0\r\nLTRIM jobs 1 -1\r\nEXEC",
+            "BRPOP jobs 0",
+            "GETDEL last",
+        ] {
+            workers.push(client(&stage, &format!("{lines}\r\n")).await);
+        }
+        stage.shared.lock().evict_clients();
+        assert!(stage.shared.lock().engine.clients.sessions.owed_bytes > 8_000_000);
+        for worker in &mut workers {
+            worker.read_exact(&mut vec![0; job.len()]).await.unwrap();
+        }
+        assert_eq!(stage.run("EXISTS jobs last"), ":0\r\n");
+        evicts(&stage, 0).await;
     }
 }

@@ -109,7 +109,8 @@ impl Shared {
             }
             Output::Unblock { client, how } => {
                 if let Some(outbox) = core.outboxes.get(&client) {
-                    outbox.unblock(how, hold.zip(removal).map(|(hold, end)| hold.for_removal(end)));
+                    let is_owed = core.engine.clients.sessions.get(client).is_some_and(|it| it.is_owed);
+                    outbox.unblock(how, hold.zip(removal).map(|(hold, end)| hold.for_removal(end)), is_owed);
                 }
             }
             Output::RoleChanged => {

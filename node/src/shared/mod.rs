@@ -48,6 +48,8 @@ use crate::settings::Settings;
 
 /// The maximum number of connections that keep an input buffer of their own.
 pub(crate) const MOST_OWNERS: usize = 8;
+/// The maximum number of slow commands that run at once. Each has a thread, and working copies of what it reads.
+pub(crate) const SLOW_COMMANDS: u32 = 4;
 
 /// The state shared by the workers, the control thread and the pool.
 #[derive(Debug)]
@@ -93,6 +95,8 @@ pub struct Shared {
     pub on_disk: Watermark,
     /// The permits for connections to own an input buffer.
     pub(crate) owners: Arc<Semaphore>,
+    /// The places of slow commands that run without the engine's lock.
+    pub(crate) slow_commands: Semaphore,
     /// The output sides of all replicas.
     pub(crate) replicas: Replicas,
     /// Sends garbage to the pool to be freed.
@@ -194,6 +198,7 @@ impl Shared {
             cluster: None,
             on_disk: Watermark::default(),
             owners: Arc::new(Semaphore::new(MOST_OWNERS)),
+            slow_commands: Semaphore::new(SLOW_COMMANDS as usize),
             replicas: Replicas::default(),
             trash,
         }
@@ -279,7 +284,7 @@ impl Core {
     /// Forgets a connection.
     pub fn disconnect(&mut self, id: ClientId) {
         self.outboxes.remove(&id);
-        self.client_memory.set(id, 0);
+        self.note_weight(id, 0);
         self.engine.answer_was_taken(id);
         self.engine.disconnect(id);
     }

@@ -149,11 +149,7 @@ impl<'e> Cx<'e> {
     #[inline]
     pub(crate) fn budget_to_pop(&self, reply: &Reply) -> Budget {
         let budget = self.budget();
-        if budget.is_limited() {
-            self.engine.narrow_to_pop(budget, reply, self.in_exec, self.in_script())
-        } else {
-            budget
-        }
+        if budget.is_limited() { budget.to_pop(reply, self.in_script()) } else { budget }
     }
 
     /// Runs one step of `work`, which is to answer in `reply`. Returns whether it needs another.

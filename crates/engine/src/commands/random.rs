@@ -13,17 +13,26 @@ const MOST_REPEATED: u64 = 1 << 27;
 /// runs out.
 const MOST_REPEATED_BYTES: usize = 1 << 30;
 
+/// The part of a reply from which the size of the whole is estimated.
+const SAMPLE_BYTES: usize = 1 << 20;
+
 /// Calls `draw` to write `count` elements of the reply that begins at `start`. A reply that grows too long is replaced
 /// by an error.
 pub fn repeat(count: usize, start: usize, reply: &mut Reply, mut draw: impl FnMut(&mut Reply)) {
+    let mut longest = 0;
     for drawn in 1..=count {
+        let before = reply.buf.len();
         draw(reply);
         if reply.is_cut() {
             return;
         }
         let bytes = reply.buf.len() - start;
-        // Estimate the size of the whole reply from the draws so far.
-        let expected = if drawn.is_multiple_of(4096) { bytes / drawn * count } else { bytes };
+        longest = longest.max(reply.buf.len() - before);
+        if bytes < SAMPLE_BYTES {
+            continue;
+        }
+        // The draws so far foretell the rest, apart from the longest, which may have been luck.
+        let expected = bytes + ((bytes - longest) / drawn).saturating_mul(count - drawn);
         if expected > MOST_REPEATED_BYTES {
             reply.buf.truncate(start);
             return reply
@@ -88,5 +97,12 @@ mod tests {
             h.run(draw);
             assert!(h.run("EXEC").starts_with("*1\r\n-ERR value is out of range: the reply"), "{draw}");
         }
+    }
+
+    #[test]
+    fn a_few_draws_of_a_long_element_show_that_the_reply_is_too_long() {
+        let (mut reply, element) = (Reply::new(redoubt_wire::resp::reply::Protocol::Resp2), vec![0; 200_000]);
+        repeat(10_000, 0, &mut reply, |reply| reply.bulk(&element));
+        assert!(reply.buf.starts_with(b"-ERR") && reply.buf.capacity() < 4 * SAMPLE_BYTES);
     }
 }

@@ -57,13 +57,7 @@ fn exec(cx: &mut Cx<'_>, _args: &[&[u8]], reply: &mut Reply) -> Handled {
     // End the watches first: the transaction's own changes must not abort the next one.
     cx.unwatch_all();
     let tx = std::mem::take(&mut cx.session.tx);
-    reply.array(tx.queue.len());
-    cx.sample_as_one_command(|cx| {
-        for queued in &tx.queue {
-            cx.call_queued(queued.command, &queued.args(), reply);
-        }
-    });
-    Ok(())
+    cx.sample_as_one_command(|cx| cx.run_queue(&tx.queue, reply))
 }
 
 /// WATCH key …

@@ -6,9 +6,11 @@ use redoubt_wire::resp::reply::Reply;
 
 use super::{Caller, Executed};
 use crate::Engine;
+use crate::commands::spec::Flags;
 use crate::commands::{Command, Cx};
 use crate::error::Handled;
 use crate::request::{Hole, Task};
+use crate::room::is_refusal;
 use crate::session::Session;
 
 impl Engine {
@@ -34,6 +36,7 @@ impl Engine {
             self.running.commits - commits,
             self.running.effects_seen - effects
         );
+        session.is_owed |= self.running.effects_seen > effects && command.has(Flags::WRITE);
         if self.changes.is_on() {
             self.note_command(command, args);
             session.has_removed |=
@@ -53,6 +56,10 @@ impl Engine {
             result.is_err() || reply.buf.get(start) == Some(&b'-') && self.running.holes.len() == holes;
         if failed {
             self.fail(result, start, holes, reply);
+            // A pop that is refused leaves its data where they are, and no later write counts on its reply.
+            session.was_refused |= self.running.has_limited_room()
+                && !command.removes.applies_to(args, caller)
+                && is_refusal(&reply.buf[start..]);
         }
         let tick = (self.driver.ticks)();
         let mut spent = tick.saturating_sub(std::mem::replace(&mut self.running.last_tick, tick));

@@ -251,16 +251,111 @@ fn a_command_that_could_not_deliver_or_hold_what_it_takes_is_refused_and_changes
     assert_eq!(h.run("EXISTS l"), ":0\r\n", "a write that another node has made is never refused");
 }
 
-#[test]
-fn the_pops_of_a_transaction_deliver_all_that_they_remove() {
+/// A full node with twelve elements of a megabyte in the list `l`, which is more than the room of a command.
+fn full_of_jobs() -> Harness {
     let mut h = full();
     h.run("EVAL \"for i = 1, 12 do redis.call('rpush', 'l', redis.call('get', 'k')) end\" 0");
-    h.run("MULTI");
-    (0..12).for_each(|_| drop(h.run("LPOP l")));
-    let reply = h.run("EXEC");
-    assert_eq!((reply.len() / 1_000_000, h.run("LLEN l")), (4, ":8\r\n".into()));
+    h
+}
+
+/// Runs the commands of `lines`, which semicolons divide, as one pipeline. Returns all replies.
+fn pipeline(h: &mut Harness, lines: &str) -> String {
+    let replies = Vec::from_iter(lines.split(';').flat_map(|line| run(h, line).0));
+    h.run("PING");
+    String::from_utf8(replies).unwrap()
+}
+
+#[test]
+fn the_pops_of_a_transaction_deliver_all_that_they_remove() {
+    let mut h = full_of_jobs();
+    let reply = pipeline(&mut h, &format!("MULTI;{}EXEC", "LPOP l;".repeat(12)));
+    assert_eq!((reply.len() / 1_000_000, h.run("LLEN l")), (12, ":0\r\n".into()));
     h.run_args(h.client, &[b"LPUSH", b"l", &vec![0; 8_000_000]]);
     assert!(h.run("LPOP l").len() > 8_000_000, "one element has the whole room");
+}
+
+#[test]
+fn a_transaction_that_lacks_room_before_its_first_write_is_discarded() {
+    for read in
+        ["LRANGE l 0 -1", "SORT l ALPHA", "LPOP l 12", "EVAL \"return redis.call('lrange', 'l', 0, -1)\" 0"]
+    {
+        let mut h = full_of_jobs();
+        h.run("CONFIG SET lua-memory-limit 4mb");
+        let reply = pipeline(&mut h, &format!("MULTI; LLEN l; {read}; DEL l; EXEC"));
+        assert!(reply.contains("-EXECABORT Transaction discarded because of: OOM"), "{read}: {reply:.200}");
+        assert_eq!((h.run("LLEN l"), closed(&mut h)), (":12\r\n".into(), vec![]), "{read}");
+    }
+}
+
+#[test]
+fn a_transaction_may_drain_a_list_of_half_the_memory() {
+    let mut h = full_of_jobs();
+    h.run("CONFIG SET maxmemory 24000000");
+    h.engine.driver.memory_used = || 14_000_000;
+    assert_eq!(pipeline(&mut h, "MULTI; LRANGE l 0 -1; DEL l; EXEC").len() / 1_000_000, 12);
+    assert_eq!((h.run("EXISTS l"), closed(&mut h)), (":0\r\n".into(), vec![]));
+}
+
+#[test]
+fn work_that_has_written_is_finished_and_delivered() {
+    let script = |body: &str| format!("EVAL \"redis.call('incr', 'n') {body}\" 0");
+    for lines in [
+        "MULTI; INCR n; LRANGE l 0 -1; DEL l; EXEC".into(),
+        "MULTI; INCR n; SORT l ALPHA; DEL l; EXEC".into(),
+        "MULTI; INCR n; LPOP l 12; EXEC".into(),
+        script("return redis.call('lpop', 'l', 12)"),
+        script("local all = redis.call('sort', 'l', 'alpha') redis.call('del', 'l') return all"),
+        "EVAL \"local all = {} for i = 1, 12 do all[i] = redis.call('lpop', 'l') end return all\" 0".into(),
+    ] {
+        let mut h = full_of_jobs();
+        h.run("CONFIG SET maxmemory 20000001");
+        assert_eq!(pipeline(&mut h, &lines).len() / 1_000_000, 12, "{lines}");
+        assert_eq!((h.run("EXISTS l"), closed(&mut h)), (":0\r\n".into(), vec![]), "{lines}");
+    }
+}
+
+#[test]
+fn a_group_gets_all_the_entries_that_it_counts_as_read() {
+    let mut h = full();
+    h.run("EVAL \"for i = 1, 12 do redis.call('xadd', 'x', '*', 'f', redis.call('get', 'k')) end\" 0");
+    h.run("XGROUP CREATE x g 0");
+    assert_eq!(h.run("XREADGROUP GROUP g c NOACK STREAMS x >").len() / 1_000_000, 12);
+}
+
+#[test]
+fn a_read_behind_the_last_write_of_a_transaction_is_refused_alone() {
+    let mut h = full_of_jobs();
+    let reply = pipeline(&mut h, "MULTI; LPOP l; LRANGE l 0 -1; LLEN l; EXEC");
+    assert!(reply.len() / 1_000_000 == 1 && reply.contains("-OOM The command") && reply.ends_with(":11\r\n"));
+    assert!(closed(&mut h).is_empty());
+}
+
+#[test]
+fn no_write_follows_a_refused_read() {
+    for lines in [
+        "SORT_RO l BY nosort GET # GET # LIMIT 0 12; DEL l",
+        "INCR n; MGET k k k k k k k k k k; LTRIM l 1 0",
+        "MULTI; SORT_RO l ALPHA; EXEC; MULTI; DEL l; EXEC",
+        "EVAL \"redis.pcall('sort_ro', 'l', 'alpha') return redis.call('del', 'l')\" 0",
+    ] {
+        let mut h = full_of_jobs();
+        let reply = pipeline(&mut h, lines);
+        assert!(reply.contains("-OOM The write is refused"), "{lines}: {reply:.300}");
+        assert_eq!((h.run("LLEN l"), closed(&mut h)), (":12\r\n".into(), vec![]), "{lines}");
+        assert_eq!(h.run("DEL l"), ":1\r\n", "a client that has seen the error may write");
+    }
+}
+
+#[test]
+fn unread_replies_to_writes_take_the_room_of_new_commands() {
+    let mut h = full_of_jobs();
+    h.engine.driver.memory_used = || 40_000_000;
+    h.engine.clients.sessions.owed_bytes = 20_000_000;
+    assert!(h.engine.owes_too_much());
+    assert!(h.run("LPOP l").starts_with("-OOM The command needs"));
+    assert!(h.run("EVAL \"return redis.call('lpop', 'l')\" 0").starts_with("-OOM Unread replies"));
+    assert!(pipeline(&mut h, "MULTI; DEL k; LPOP l; EXEC").contains("because of: OOM Unread replies"));
+    assert_eq!(h.run("LLEN l"), ":12\r\n");
 }
 
 #[test]
@@ -289,17 +384,19 @@ fn many_blocked_readers_of_one_entry_are_served_in_turns() {
 }
 
 #[test]
-fn a_script_stops_when_its_effects_pass_the_memory_of_the_node() {
+fn a_script_stops_only_when_its_effects_pass_the_memory_of_the_host() {
     thread_local!(static USED: Cell<usize> = const { Cell::new(0) });
     for command in ["'publish', 'c'", "'set', 'c'"] {
         let mut h = full();
         USED.set(10_000_000);
+        h.engine.driver.host_bytes = 1_000_000_000;
         h.engine.driver.memory_used = || USED.replace(USED.get() + 100_000);
         let script =
             |count| format!("EVAL \"for i = 1, {count} do redis.call({command}, 'v') end return 1\" 0");
-        assert_eq!(h.run(&script(10)), ":1\r\n");
-        assert!(h.run(&script(1000)).starts_with("-OOM The script has taken"));
-        assert!((24_000_000..25_000_000).contains(&USED.get()), "{}", USED.get());
+        assert_eq!(h.run(&script(100)), ":1\r\n");
+        assert!(USED.replace(10_000_000) > 20_000_000);
+        assert!(h.run(&script(10_000)).starts_with("-OOM The script has used up"));
+        assert!((500_000_000..510_000_000).contains(&USED.get()), "{}", USED.get());
     }
 }
 

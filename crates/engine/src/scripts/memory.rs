@@ -1,8 +1,8 @@
 //! How much memory Lua may use. Its heap does not count towards `maxmemory`, so it needs a limit of its own.
 //!
 //! A script that has not written can fail without harm, and gets `lua-memory-limit`: by default the room of its command
-//! (`room.rs`). A script that has written would leave half of its work behind, so it also gets all that the node can
-//! spare.
+//! (`room.rs`). A script that has written would leave half of its work behind, so it also gets the memory that
+//! the host has left.
 
 use crate::Engine;
 use crate::config::Share;
@@ -28,12 +28,12 @@ impl Engine {
     }
 
     /// The size up to which the heap of a script that writes may grow, even beyond its limit.
-    pub(super) fn memory_to_spare_for_lua(&self) -> usize {
+    pub(super) fn lua_limit_to_finish(&self) -> usize {
         match (self.settings.config.maxmemory, self.settings.config.lua_memory_limit) {
             (0, Share::Auto) => usize::MAX,
             // The node does not know how much memory it has, so the operator's limit is the only measure.
             (0, _) => 0,
-            _ => self.memory_to_spare(),
+            _ => self.room_to_finish(),
         }
     }
 
@@ -63,10 +63,11 @@ mod tests {
         )
     }
 
-    /// A node that uses 10 MB.
+    /// A node that uses 10 of its host's 200 MB.
     fn node(settings: &str) -> Harness {
         let mut h = Harness::new();
         h.engine.driver.memory_used = || 10_000_000;
+        h.engine.driver.host_bytes = 200_000_000;
         assert_eq!(h.run(&format!("CONFIG SET {settings}")), "+OK\r\n");
         h
     }
@@ -91,11 +92,11 @@ mod tests {
     }
 
     #[test]
-    fn a_script_that_has_written_may_use_all_that_the_node_can_spare() {
+    fn a_script_that_has_written_may_use_half_of_what_the_host_has_left() {
         for limit in ["auto", "4mb", "5%"] {
             let mut h = node(&format!("maxmemory 60000000 lua-memory-limit {limit}"));
-            assert!(passes(&mut h, &format!("redis.call('del', 'k') {}", holding(35))), "{limit}");
-            assert!(!passes(&mut h, &format!("redis.call('del', 'k') {}", holding(65))), "{limit}");
+            assert!(passes(&mut h, &format!("redis.call('del', 'k') {}", holding(65))), "{limit}");
+            assert!(!passes(&mut h, &format!("redis.call('del', 'k') {}", holding(99))), "{limit}");
             assert!(!passes(&mut h, &format!("redis.call('get', 'k') {}", holding(35))), "{limit}");
         }
     }

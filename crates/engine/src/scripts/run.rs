@@ -17,6 +17,7 @@ use crate::effects::Reach;
 use crate::error::{CommandError, Handled};
 use crate::execute::Caller;
 use crate::request::Task;
+use crate::room::AFTER_REFUSAL;
 use crate::session::Session;
 use crate::{Engine, error};
 
@@ -71,6 +72,7 @@ impl Engine {
             .take()
             .expect("it has compiled the code, and no script runs another");
         self.scripts.is_calling = true;
+        let room = self.running.room;
         let run = Run {
             memory_before: (self.settings.config.maxmemory > 0).then(self.driver.memory_used),
             engine: self,
@@ -89,6 +91,7 @@ impl Engine {
         let handled = vm.run(run, keys, values, reply);
         *self.scripts.vm(code.family) = Some(vm);
         self.scripts.is_calling = false;
+        self.running.room = room;
         self.effects.reach = Reach::All;
         // Reset the tick, so that the time of the script's commands also counts as the script's own.
         self.running.last_tick = start_ns;
@@ -161,16 +164,25 @@ impl Run<'_> {
         }
     }
 
-    /// Lets Lua, and the reply of a `command` that writes, use the memory that the node can spare by now.
-    fn give_room(&self, lua: &Stack<'_>, command: &Command, reply: &mut Reply) -> Handled {
-        if command.has(Flags::WRITE) {
-            lua.extend_limit(self.engine.memory_to_spare_for_lua());
-            // Arguments can overfill the heap. The script would then fail right after its first write.
-            if !self.has_written && lua.afford(0).is_err() {
-                return Err(CommandError::new(NO_MEMORY));
-            }
-            reply.limit_to(lua.room());
+    /// Lets Lua, and the reply of a `command` that writes, use the memory that the host has left. Once the script has
+    /// written, the work of its commands may too.
+    fn give_room(&mut self, lua: &Stack<'_>, command: &Command, reply: &mut Reply) -> Handled {
+        let engine = &mut *self.engine;
+        if self.has_written && engine.running.has_limited_room() {
+            engine.running.room = Some(engine.room_to_finish());
         }
+        if !command.has(Flags::WRITE) {
+            return Ok(());
+        }
+        if !self.has_written {
+            engine.may_begin_writes()?;
+        }
+        lua.extend_limit(engine.lua_limit_to_finish());
+        // Arguments can overfill the heap. The script would then fail right after its first write.
+        if !self.has_written && lua.afford(0).is_err() {
+            return Err(CommandError::new(NO_MEMORY));
+        }
+        reply.limit_to(lua.room());
         Ok(())
     }
 
@@ -202,6 +214,9 @@ impl Run<'_> {
             {
                 engine.script_may_grow(before)?;
             }
+        }
+        if command.has(Flags::WRITE) && self.session.was_refused {
+            return Err(AFTER_REFUSAL);
         }
         if command.has(Flags::WRITE) && !self.has_written {
             engine.script_may_write(

@@ -115,6 +115,11 @@ impl Vm {
                     lua.set_field(globals, global);
                 }
             }
+            if let Job::Run(run) = &host.job
+                && run.has_written
+            {
+                run.engine.give_room_to_finish(run.session, reply);
+            }
             let (fixtures, start) = (host.fixtures, reply.buf.len());
             fixtures.reply.buf.clear();
             fixtures.reply.buf.shrink_to(KEPT_REPLY_BYTES);

@@ -93,6 +93,7 @@ pub(super) async fn run(
     engine.figures.facts.cpu = facts::cpu_now;
     engine.figures.facts.persistence.last_save_ms = now_ms;
     engine.driver.memory_used = redoubt_values::memory::used;
+    engine.driver.host_bytes = facts::host_bytes();
     engine.driver.boot_ms = clock::boot_ms;
     engine.driver.courier = Some(Arc::new(crate::cluster::migrate::Connections::new(certificates.clone())));
     found.set_up(&mut engine);

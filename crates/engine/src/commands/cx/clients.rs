@@ -1,13 +1,10 @@
 //! The context's methods for transactions, pauses, Pub/Sub, MONITOR and RESET.
 
 use super::Cx;
-use crate::commands::Command;
-use crate::error;
-use crate::execute::Caller;
+use crate::error::Handled;
 use crate::pause::{Pause, Reason};
 use crate::pubsub::PubSub;
-use crate::transaction::WatchedKey;
-use redoubt_wire::acl::Context;
+use crate::transaction::{Queued, WatchedKey};
 use redoubt_wire::resp::reply::Reply;
 use std::sync::Arc;
 
@@ -42,18 +39,9 @@ impl Cx<'_> {
         self.engine.clients.discard(self.session);
     }
 
-    /// Runs a command of EXEC's queue, if the user may still run it.
-    pub(crate) fn call_queued(&mut self, command: &'static Command, args: &[&[u8]], reply: &mut Reply) {
-        match self.engine.permit(self.session, command, args, Context::Multi) {
-            Ok(()) => {
-                self.engine.call(self.session, command, args, reply, Caller::Exec);
-            }
-            Err(denied) => {
-                let error = error::no_longer_permitted(denied.text_in_exec());
-                self.engine.figures.stats.count_error(error.code());
-                reply.error(&error.0);
-            }
-        }
+    /// Runs the queue of EXEC, and writes its reply.
+    pub(crate) fn run_queue(&mut self, queue: &[Queued], reply: &mut Reply) -> Handled {
+        self.engine.run_queue(self.session, queue, reply)
     }
 
     /// The strictest pause in force.

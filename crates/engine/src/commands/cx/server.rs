@@ -49,11 +49,12 @@ impl Cx<'_> {
     }
 
     /// Runs commands that are timed one by one, and samples their sum too: other clients wait for all of them.
-    pub(crate) fn sample_as_one_command(&mut self, commands: impl FnOnce(&mut Self)) {
+    pub(crate) fn sample_as_one_command(&mut self, commands: impl FnOnce(&mut Self) -> Handled) -> Handled {
         let start_ns = self.engine.running.last_tick;
-        commands(self);
+        let handled = commands(self);
         let ms = self.engine.running.last_tick.saturating_sub(start_ns) / 1_000_000;
         self.engine.sample_latency(LatencyEvent::Command, ms);
+        handled
     }
 
     /// The node's failovers, restarts, stalls and full synchronisations.
