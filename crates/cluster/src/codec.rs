@@ -16,7 +16,8 @@ use thiserror::Error;
 use super::id::{ID_LEN, NodeId};
 use super::insync::{self, Mode, Note};
 use super::message::{
-    Body, Extension, Flags, Gossip, Header, Heartbeat, Marks, Message, Refusal, Standing, Text,
+    Body, Extension, Flags, Gossip, Header, Heartbeat, Marks, Message, PROOF_LEN, Proof, Refusal, Standing,
+    Text,
 };
 
 /// The length of a bus message's header, which is also that of the shortest message.
@@ -68,6 +69,11 @@ const MODES: [Mode; 4] = [Mode::Off, Mode::Wanted, Mode::On, Mode::Ended];
 const MODE_SHIFT: u8 = 2;
 const IS_SICK: u8 = 0x02;
 const READS_LIGHT: u8 = 0x01;
+
+/// A header has 30 reserved bytes. The last ones hold the kind of the sender's proof, and the proof.
+const UNUSED_LEN: usize = 30 - 1 - PROOF_LEN;
+const PROOF_WITHHELD: u8 = 0x52;
+const PROOF_GIVEN: u8 = 0x53;
 
 /// A framing error: the connection does not carry the bus protocol, and must be closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
@@ -146,7 +152,12 @@ pub fn decode_after(bytes: &[u8], last_slots: &mut Option<Arc<SlotSet>>) -> Resu
         let master = NodeId::parse(fields.take(ID_LEN)?);
         let ip = address(fields.take(IP_LEN)?);
         let extension_count = fields.u16()?;
-        fields.skip(30)?;
+        fields.skip(UNUSED_LEN)?;
+        let proof = match (fields.u8()?, fields.take(PROOF_LEN)?.try_into()) {
+            (PROOF_WITHHELD, _) => Proof::Withheld,
+            (PROOF_GIVEN, Ok(proof)) => Proof::Given(proof),
+            _ => Proof::Unknown,
+        };
         let (other_port, bus_port, flags) = (fields.u16()?, fields.u16()?, Flags(fields.u16()?));
         let state_ok = fields.u8()? == 0;
         let marks = fields.u8()?;
@@ -175,6 +186,7 @@ pub fn decode_after(bytes: &[u8], last_slots: &mut Option<Arc<SlotSet>>) -> Resu
             flags,
             state_ok,
             marks,
+            proof,
         }))
     })();
     let (version, kind, gossip_count, extension_count, sender, header) = message.map_err(short)?;
@@ -309,7 +321,14 @@ pub fn encode(message: &Message, out: &mut Vec<u8>) {
     out.extend_from_slice(header.master.as_ref().map_or(&[0; ID_LEN][..], |id| id.as_bytes()));
     padded(out, &header.ip, IP_LEN);
     out.extend_from_slice(&extension_count.to_be_bytes());
-    out.extend_from_slice(&[0; 30]);
+    let (kind_of_proof, proof) = match header.proof {
+        Proof::Unknown => (0, [0; PROOF_LEN]),
+        Proof::Withheld => (PROOF_WITHHELD, [0; PROOF_LEN]),
+        Proof::Given(proof) => (PROOF_GIVEN, proof),
+    };
+    out.extend_from_slice(&[0; UNUSED_LEN]);
+    out.push(kind_of_proof);
+    out.extend_from_slice(&proof);
     for number in [header.other_port, header.bus_port, header.flags.0] {
         out.extend_from_slice(&number.to_be_bytes());
     }

@@ -212,6 +212,11 @@ fn message() -> impl Strategy<Value = Message> {
                 bus_port: ports.2,
                 flags: Flags(ports.3),
                 state_ok,
+                proof: match (state_ok, paused) {
+                    (true, true) => Proof::Given([epochs.0 as u8; PROOF_LEN]),
+                    (true, false) => Proof::Withheld,
+                    (false, _) => Proof::Unknown,
+                },
                 marks: Marks {
                     paused,
                     force,

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use super::insync::Mode;
 use super::members::{Health, Key, Node, Role};
-use super::message::{Body, Extension, Flags, Gossip, Heartbeat, Message, Text};
+use super::message::{Body, Extension, Flags, Gossip, Header, Heartbeat, Message, Text};
 use super::mistakes::Mistake;
 use super::{Cluster, ConnId, Ms};
 
@@ -39,7 +39,8 @@ impl Cluster {
         let gossip = self.pick_gossip(to);
         let extensions = if reads_extensions { self.extensions(to) } else { Vec::new() };
         let body = Body::Heartbeat { kind, gossip, extensions };
-        self.send_message(conn, Arc::new(Message { header: self.header(), body }));
+        let header = Header { proof: self.proof_for(conn), ..self.header() };
+        self.send_message(conn, Arc::new(Message { header, body }));
     }
 
     pub(super) fn pick_gossip(&mut self, to: Option<Key>) -> Vec<Gossip> {

@@ -25,6 +25,7 @@
 //! master whose host is sick does not die, so it makes way by itself: `step_down`. If all shards have sets, a node pings
 //! only a few others often: `watch`.
 
+pub mod admission;
 pub mod codec;
 pub mod id;
 pub mod insync;
@@ -168,6 +169,8 @@ pub struct Config {
     pub nodename: Text,
     /// `availability-zone`, or empty.
     pub zone: Text,
+    /// The passwords that other nodes may prove (`admission`). This node proves the first. None is asked for if it is empty.
+    pub passwords: Vec<admission::Password>,
 }
 
 impl Default for Config {
@@ -196,6 +199,7 @@ impl Default for Config {
             hostname: Text::default(),
             nodename: Text::default(),
             zone: Text::default(),
+            passwords: Vec::new(),
         }
     }
 }
@@ -394,6 +398,7 @@ pub struct Cluster {
     electorate: usize,
     conns: BTreeMap<ConnId, links::Conn>,
     next_conn: u64,
+    door: admission::Door,
     next_round_at: Ms,
     forgotten: BTreeMap<NodeId, Ms>,
     offset: u64,
@@ -444,6 +449,7 @@ impl Cluster {
             electorate: 0,
             conns: BTreeMap::new(),
             next_conn: 0,
+            door: admission::Door::default(),
             next_round_at: now.ms,
             forgotten: BTreeMap::new(),
             offset: 0,
@@ -519,8 +525,10 @@ impl Cluster {
             Input::Host { conn, is_silent } => self.host_judged(conn, is_silent),
             Input::Draining { conn } => self.draining(conn),
             Input::Message { conn, message } => {
-                self.message(conn, &message);
-                self.search_in(conn, &message);
+                if self.admits(conn, &message.header, &message.body) {
+                    self.message(conn, &message);
+                    self.search_in(conn, &message);
+                }
             }
             Input::Replication { offset, master_heard_at } => {
                 let had_data = self.offset > 0;

@@ -14,9 +14,10 @@
 
 use std::sync::Arc;
 
+use super::admission::Admission;
 use super::id::NodeId;
 use super::members::{Key, Link, Node};
-use super::message::{Body, Flags, Header, Heartbeat, Marks, Message, Text};
+use super::message::{Body, Flags, Header, Heartbeat, Marks, Message, Proof, Text};
 use super::{Cluster, ConnId, Level, Ms, Output};
 
 /// A timer that fires less than this late is put down to scheduling noise.
@@ -52,6 +53,7 @@ pub(super) struct Conn {
     pub pings: u64,
     pub local_ip: Text,
     pub peer_ip: Text,
+    pub admission: Admission,
 }
 
 /// The counts of sent and received messages, indexed by message type.
@@ -463,6 +465,7 @@ impl Cluster {
                 | Flags::when(Flags::NO_FAILOVER, me.no_failover)
                 | Flags::when(Flags::MASTER_FAILED, master_failed),
             state_ok: self.state.ok,
+            proof: Proof::Withheld,
             marks: Marks {
                 paused: self.is_paused(),
                 force: false,

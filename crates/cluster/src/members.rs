@@ -89,6 +89,8 @@ pub(super) struct Node {
     pub extensions: bool,
     /// The node understands vote refusals.
     pub refusals: bool,
+    /// The node's last answer did not prove our password (`admission`).
+    pub lacks_proof: bool,
     /// The node reads light messages, and takes part in sparse pings.
     pub light: bool,
     /// The node is of our shard, or one of us votes for the other's shard (`watch`).
@@ -171,6 +173,7 @@ impl Node {
             migrate_to: false,
             extensions: false,
             refusals: false,
+            lacks_proof: false,
             light: false,
             is_close: false,
             config_epoch: 0,

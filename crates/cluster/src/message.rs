@@ -52,7 +52,23 @@ pub struct Header {
     pub state_ok: bool,
     /// Flags that apply to this message only.
     pub marks: Marks,
+    /// The sender's proof of the password, in a heartbeat.
+    pub proof: Proof,
 }
+
+/// A node's proof that it knows the password (`admission`). It travels in bytes that Redis and Valkey leave at zero.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Proof {
+    /// The sender knows nothing of proofs.
+    Unknown,
+    /// The sender has no password, or does not prove it in this message.
+    Withheld,
+    /// The beginning of an HMAC of the sender's id.
+    Given([u8; PROOF_LEN]),
+}
+
+/// The length of a [`Proof`], in bytes.
+pub const PROOF_LEN: usize = 16;
 
 /// A message's type and payload.
 #[derive(Clone, Debug, PartialEq)]

@@ -1,6 +1,6 @@
 //! Keeps out nodes that look like members but are not.
 //!
-//! The bus has no authentication, so these rules guard against accidents, not against attacks:
+//! These rules guard against accidents among nodes that `admission` has let in:
 //!
 //! - A *stranger* answers at a member's address under another id. The member has no address then, and fails like any silent node.
 //! - A MEET comes from, or goes to, *another cluster*. Merged, each slot would go to the higher epoch, and the loser would drop its

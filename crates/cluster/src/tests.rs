@@ -335,6 +335,7 @@ fn nonsense(rng: &mut Xoshiro256PlusPlus) -> Message {
         bus_port: rng.random(),
         flags: Flags(rng.random()),
         state_ok: rng.random(),
+        proof: crate::message::Proof::Unknown,
         marks: Marks {
             insync: Default::default(),
             paused: rng.random(),

@@ -147,10 +147,11 @@ impl ClusterBus {
             return Err("No bind address is configured, but it is required for the Cluster bus.".into());
         }
         let is_newly_open = |address: &&SocketAddr| !address.ip().is_loopback() && !before.contains(address);
-        if let Some(address) = addresses.iter().find(is_newly_open).filter(|_| takes != Takes::Tls) {
+        let is_guarded = takes == Takes::Tls || !settings::passwords(config).is_empty();
+        if !is_guarded && let Some(address) = addresses.iter().find(is_newly_open) {
             warning!(
-                "The cluster bus on {address} takes connections without TLS. No password guards it: whoever reaches that port can \
-                 join the cluster, and take or destroy its data. Set 'tls-cluster yes' (docs/security.md), or let only the nodes through a firewall."
+                "The cluster bus on {address} takes connections without TLS. No password guards it: unless protected mode is in force, whoever \
+                 reaches that port can join the cluster, and take or destroy its data. Set 'masterauth' or 'tls-cluster yes' (docs/security.md)."
             );
         }
         Ok(())

@@ -4,6 +4,7 @@ use std::net::IpAddr;
 
 use redoubt_cluster as cluster;
 use redoubt_cluster::Ms;
+use redoubt_cluster::admission::Password;
 use redoubt_cluster::codec::HEADER_LEN;
 use redoubt_engine::config::Config;
 use redoubt_net::listen::Takes;
@@ -58,6 +59,7 @@ impl Settings {
             hostname: config.cluster_announce_hostname.as_str().into(),
             nodename: config.cluster_announce_human_nodename.as_str().into(),
             zone: config.availability_zone.as_str().into(),
+            passwords: passwords(config),
         };
         Settings {
             machine,
@@ -67,6 +69,16 @@ impl Settings {
             longest_message: (config.proto_max_bulk_len as usize + HEADER_LEN).saturating_mul(2),
         }
     }
+}
+
+/// The passwords that the nodes prove to each other. A name that only their certificates have is the better proof.
+pub(super) fn passwords(config: &Config) -> Vec<Password> {
+    if takes(config) == Takes::Tls && !config.tls_expected_peer_name.is_empty() {
+        return Vec::new();
+    }
+    Vec::from_iter(
+        config.masterauth.iter().chain(&config.requirepass).map(|secret| Password(secret.0.clone())),
+    )
 }
 
 /// The kinds of link that the bus takes. Nodes that differ in `tls-cluster` read the two client ports of a message in opposite order,

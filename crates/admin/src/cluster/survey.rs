@@ -243,7 +243,13 @@ impl Admin {
         self.wait(|| {
             survey.refresh()?;
             if start.elapsed() >= due {
-                survey.nodes[1..].iter().try_for_each(|node| node.meet(&survey.nodes[0]))?;
+                for node in &survey.nodes[1..] {
+                    node.meet(&survey.nodes[0])?;
+                    // A node that cannot prove the password on the bus joins only if a member calls it.
+                    if !due.is_zero() {
+                        survey.nodes[0].meet(node)?;
+                    }
+                }
                 due = due * 2 + Duration::from_secs(2);
             }
             Ok(survey.lacking_news())

@@ -229,6 +229,7 @@ impl Classic {
             bus_port: 17000,
             flags: Flags::MYSELF | if master.is_some() { Flags::REPLICA } else { Flags::MASTER },
             state_ok: self.ok,
+            proof: crate::message::Proof::Unknown,
             marks: Marks::default(),
         }
     }

@@ -92,6 +92,8 @@ pub struct Member {
     loads: bool,
     /// The last report to the state machine said that the node is shutting down.
     shuts_down: bool,
+    /// Whether protected mode was in force, as last told to the state machine.
+    is_protected: bool,
     /// The last report to the state machine on the offset of the data that this replica has from its own files.
     loaded_offset: u64,
     /// The last report to the state machine said that this replica follows its master's stream.
@@ -159,13 +161,27 @@ impl Engine {
             owes_offset: false,
             loads: false,
             shuts_down: false,
+            is_protected: false,
             loaded_offset: 0,
             is_fed: false,
             standing: (false, false),
             summary: None,
             published: Vec::new(),
         }));
+        self.protect_bus();
         self.take_orders();
+    }
+
+    /// Tells the bus whether protected mode is in force. A bus with TLS needs none, since each node shows a certificate.
+    fn protect_bus(&mut self) {
+        let config = &self.settings.config;
+        let has_only_tls = config.tls_cluster && config.port != config.tls_port;
+        let is_protected = self.cluster.is_some() && !has_only_tls && self.is_protected();
+        if let Some(member) = &mut self.cluster
+            && std::mem::replace(&mut member.is_protected, is_protected) != is_protected
+        {
+            member.visit(|cluster, now| cluster.set_protected(now, is_protected));
+        }
     }
 
     /// The node's cluster state, or an error if cluster mode is off.
@@ -373,6 +389,7 @@ impl Engine {
     /// Passes the results of a batch on to the bus. To be called when the stream has taken the batch's effects.
     #[inline]
     pub fn settle_cluster(&mut self) {
+        self.protect_bus();
         let Some(member) = &mut self.cluster else { return };
         let loads = self.dataset.loading == Loading::Exclusive;
         if loads {

@@ -1,0 +1,290 @@
+//! Who may speak on the bus: protected mode, and the proof of the password.
+//!
+//! Redis's bus has no login. Our nodes put a *proof* into the reserved bytes of their heartbeats, an HMAC of their id under
+//! the password. Redis, Valkey and Redoubt 0.5 cannot, and while a password is changed the nodes have different ones. So a
+//! connection without a valid proof is admitted in these cases:
+//!
+//! | its sender | is admitted if |
+//! |---|---|
+//! | a member | it comes from the member's address, nothing answers there, or what answers there has no proof either |
+//! | an unknown node that knows no proofs | a member has no proof either, or this node is alone and has no slots |
+//!
+//! An operator adds any other such node with CLUSTER MEET on a member, which takes a login. Strangers get no answer, so
+//! they learn no member's id. The proof is no defence against somebody who reads the traffic: that takes TLS.
+
+use std::net::IpAddr;
+
+use hmac::{Hmac, KeyInit, Mac};
+use sha2::Sha256;
+
+use super::id::NodeId;
+use super::message::{Body, Header, Proof};
+use super::{Cluster, ConnId, Level, Ms, Now};
+
+/// The interval between two warnings about refused connections.
+const WARNING_MS: Ms = 10_000;
+
+/// A password of the nodes.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Password(pub Vec<u8>);
+
+impl std::fmt::Debug for Password {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Password(..)")
+    }
+}
+
+impl Password {
+    fn signature(&self, node: &NodeId) -> Hmac<Sha256> {
+        let mac = Hmac::<Sha256>::new_from_slice(&self.0).expect("an HMAC takes a key of any length");
+        mac.chain_update(b"redoubt cluster bus ").chain_update(node.as_bytes())
+    }
+}
+
+/// What the sender on an inbound connection has shown.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Admission {
+    #[default]
+    Pending,
+    WithoutProof,
+    Proven,
+}
+
+/// A node's state for admitting connections.
+#[derive(Debug, Default)]
+pub(super) struct Door {
+    is_protected: bool,
+    warned_at: Option<Ms>,
+}
+
+impl Cluster {
+    /// Sets whether protected mode is in force, in which only this host's connections are admitted.
+    pub fn set_protected(&mut self, now: Now, is_protected: bool) {
+        self.look_at_clock(now);
+        self.door.is_protected = is_protected;
+        self.finish();
+    }
+
+    /// The proof for a heartbeat on `conn`. A peer that has called without one is not shown ours.
+    pub(super) fn proof_for(&self, conn: ConnId) -> Proof {
+        let may_see = matches!(conn, ConnId::Out(_))
+            || self.conns.get(&conn).is_some_and(|conn| conn.admission == Admission::Proven);
+        let Some(password) = self.config.passwords.first().filter(|_| may_see) else {
+            return Proof::Withheld;
+        };
+        let signature = password.signature(&self.id()).finalize().into_bytes();
+        Proof::Given(*signature.first_chunk().expect("SHA-256 has 32 bytes"))
+    }
+
+    fn is_proven(&self, header: &Header) -> bool {
+        let Proof::Given(proof) = &header.proof else { return false };
+        let fits =
+            |password: &Password| password.signature(&header.sender).verify_truncated_left(proof).is_ok();
+        self.config.passwords.iter().any(fits)
+    }
+
+    /// Whether a message is to be processed. Otherwise its connection may be closed.
+    pub(super) fn admits(&mut self, conn: ConnId, header: &Header, body: &Body) -> bool {
+        let is_heartbeat = matches!(body, Body::Heartbeat { .. });
+        if let ConnId::Out(_) = conn {
+            return !is_heartbeat || self.admits_answer(conn, header);
+        }
+        let Some(known) = self.conns.get(&conn) else { return false };
+        if known.admission == Admission::Proven {
+            return true;
+        }
+        let (before, ip) = (known.admission, known.peer_ip.clone());
+        let is_local = || ip.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback());
+        let admission = if before == Admission::Pending && self.door.is_protected && !is_local() {
+            Err(
+                "this node is in protected mode, which admits only the loopback. Set 'requirepass' and 'masterauth' on \
+                 all nodes, or 'protected-mode no' where the network itself is closed",
+            )
+        } else if self.is_proven(header) {
+            Ok(Admission::Proven)
+        } else if before == Admission::WithoutProof || self.needs_no_proof(header, &ip) {
+            Ok(Admission::WithoutProof)
+        } else if header.proof == Proof::Unknown {
+            Err(
+                "it cannot prove the password. To add a node of Redis, Valkey or Redoubt 0.5, send CLUSTER MEET with its \
+                 address to a member",
+            )
+        } else {
+            Err("it does not know the password. Give all nodes the same 'masterauth'")
+        };
+        match admission {
+            Ok(admission) => self.conns.entry(conn).or_default().admission = admission,
+            // Only a heartbeat carries a proof, and one may follow.
+            Err(_) if !is_heartbeat => {}
+            Err(why) => {
+                self.warn_of_refusal(header, &ip, why);
+                self.close(conn);
+            }
+        }
+        admission.is_ok()
+    }
+
+    fn needs_no_proof(&self, header: &Header, ip: &str) -> bool {
+        if self.config.passwords.is_empty() {
+            return true;
+        }
+        if let Some(member) = self.members.find(&header.sender).filter(|key| *key != self.me) {
+            let member = &self.members[member];
+            return *member.ip == *ip || member.lacks_proof || !member.link.is_some_and(|link| link.up);
+        }
+        let is_new = self.members.len() == 1 && self.members[self.me].slot_count == 0;
+        header.proof == Proof::Unknown && (is_new || self.members.iter().any(|(_, node)| node.lacks_proof))
+    }
+
+    /// Notes whether the node that we have called has a proof. Ends a CLUSTER MEET with one that ought to have.
+    fn admits_answer(&mut self, conn: ConnId, header: &Header) -> bool {
+        let Some(called) = self.conns.get(&conn).and_then(|conn| conn.node) else { return true };
+        let lacks_proof = !self.config.passwords.is_empty() && !self.is_proven(header);
+        let node = &mut self.members[called];
+        if node.handshake && lacks_proof && header.proof != Proof::Unknown {
+            let ip = node.ip.clone();
+            self.warn_of_refusal(
+                header,
+                &ip,
+                "it does not know the password. Give all nodes the same 'masterauth'",
+            );
+            self.drop_node(called);
+            return false;
+        }
+        if node.handshake || node.id == header.sender {
+            node.lacks_proof = lacks_proof;
+        }
+        true
+    }
+
+    fn warn_of_refusal(&mut self, header: &Header, ip: &str, why: &str) {
+        if self.door.warned_at.is_none_or(|at| at + WARNING_MS <= self.now.ms) {
+            self.door.warned_at = Some(self.now.ms);
+            let text =
+                format!("The cluster bus refuses node {} at {ip}:{}: {why}.", header.sender, header.port);
+            self.log(Level::Warning, text);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::driven_tests::{at, connect, pong, save};
+    use crate::message::{Heartbeat, Message};
+    use crate::sim::plan::{id, ip};
+    use crate::tests::{node, outputs};
+    use crate::{Config, Input, Output};
+
+    const STRANGER: &str = "10.9.9.9";
+
+    fn with_password(mut cluster: Cluster, password: &str) -> Cluster {
+        let passwords = Vec::from_iter((!password.is_empty()).then(|| Password(password.into())));
+        cluster.configure(at(0), Config { passwords, ..cluster.config.clone() });
+        cluster.handle_timeout(at(0));
+        save(&mut cluster);
+        outputs(&mut cluster);
+        cluster
+    }
+
+    /// The header of a heartbeat of `sender` with this password. `None` stands for a node of Redis.
+    fn header_of(sender: Cluster, password: Option<&str>) -> Header {
+        let sender = with_password(sender, password.unwrap_or_default());
+        let proof = if password.is_some() { sender.proof_for(ConnId::Out(1)) } else { Proof::Unknown };
+        Header { proof, ..sender.header() }
+    }
+
+    fn newcomer() -> Cluster {
+        Cluster::new(Config::default(), None, 7, at(0))
+    }
+
+    fn hear(cluster: &mut Cluster, conn: ConnId, header: Header, body: Body) {
+        cluster.handle(at(1), Input::Message { conn, message: Arc::new(Message { header, body }) });
+    }
+
+    /// The proof in the answer to a MEET from `peer_ip`, if there is an answer.
+    fn meet(cluster: &mut Cluster, peer_ip: &str, header: Header) -> Option<Proof> {
+        let conn = ConnId::In(1000 + cluster.conns.len() as u64);
+        cluster.handle(at(1), Input::Accepted { conn, local_ip: ip(0).into(), peer_ip: peer_ip.into() });
+        hear(
+            cluster,
+            conn,
+            header,
+            Body::Heartbeat { kind: Heartbeat::Meet, gossip: vec![], extensions: vec![] },
+        );
+        save(cluster);
+        let answer = outputs(cluster).into_iter().find_map(|output| match output {
+            Output::Send { conn: to, message } if to == conn => Some(message.header.proof),
+            _ => None,
+        });
+        assert_eq!(answer.is_some(), cluster.conns.contains_key(&conn));
+        answer
+    }
+
+    #[test]
+    fn only_a_node_with_the_password_joins() {
+        for (password, joins) in
+            [(Some("secret"), true), (Some("other"), false), (Some(""), false), (None, false)]
+        {
+            let mut member = with_password(node(0, at(0)), "secret");
+            let answer = meet(&mut member, STRANGER, header_of(newcomer(), password));
+            assert_eq!(matches!(answer, Some(Proof::Given(_))), joins, "{password:?}");
+            assert_eq!(member.members.len(), 6 + usize::from(joins), "{password:?}");
+        }
+    }
+
+    #[test]
+    fn a_proof_holds_only_for_its_own_id() {
+        let mut member = with_password(node(0, at(0)), "secret");
+        let proof = header_of(node(1, at(0)), Some("secret")).proof;
+        assert_eq!(meet(&mut member, STRANGER, Header { proof, ..newcomer().header() }), None);
+    }
+
+    #[test]
+    fn a_node_of_redis_joins_a_new_node_or_a_cluster_that_has_such_nodes() {
+        let redis = || header_of(newcomer(), None);
+        let mut new = with_password(Cluster::new(Config::default(), None, 8, at(0)), "secret");
+        assert_eq!(meet(&mut new, STRANGER, redis()), Some(Proof::Withheld));
+        let mut member = with_password(node(0, at(0)), "secret");
+        let conn = connect(&mut member, 1);
+        hear(&mut member, conn, header_of(node(1, at(0)), None), pong(vec![]));
+        assert_eq!(meet(&mut member, STRANGER, header_of(newcomer(), Some(""))), None);
+        assert_eq!(meet(&mut member, STRANGER, redis()), Some(Proof::Withheld));
+    }
+
+    #[test]
+    fn a_member_without_the_password_stays_but_cannot_be_posed_as() {
+        let former = || header_of(node(1, at(0)), Some("former"));
+        let mut member = with_password(node(0, at(0)), "secret");
+        let conn = connect(&mut member, 1);
+        hear(&mut member, conn, header_of(node(1, at(0)), Some("secret")), pong(vec![]));
+        assert_eq!(meet(&mut member, STRANGER, former()), None);
+        assert_eq!(meet(&mut member, &ip(1), former()), Some(Proof::Withheld));
+        // It has moved while it was down.
+        let mut member = with_password(node(0, at(0)), "secret");
+        assert_eq!(meet(&mut member, STRANGER, former()), Some(Proof::Withheld));
+        assert!(member.members.find(&id(1)).is_some());
+    }
+
+    #[test]
+    fn an_operator_can_introduce_a_node_of_redis_but_not_one_of_ours_without_the_password() {
+        for (password, joins) in [(None, true), (Some("secret"), true), (Some(""), false)] {
+            let mut member = with_password(node(0, at(0)), "secret");
+            member.meet(STRANGER.into(), [7000, 0, 17000], true);
+            let conn = ConnId::Out(member.next_conn);
+            member.handle(at(1), Input::Connected { conn });
+            hear(&mut member, conn, header_of(newcomer(), password), pong(vec![]));
+            assert_eq!(member.members.find(&newcomer().id()).is_some(), joins, "{password:?}");
+        }
+    }
+
+    #[test]
+    fn protected_mode_admits_only_the_loopback() {
+        let mut member = with_password(node(0, at(0)), "");
+        member.set_protected(at(0), true);
+        assert_eq!(meet(&mut member, STRANGER, header_of(newcomer(), Some(""))), None);
+        assert!(meet(&mut member, "127.0.0.1", header_of(newcomer(), Some(""))).is_some());
+    }
+}
