@@ -39,6 +39,8 @@ pub(crate) struct Client {
     pub(crate) is_anonymous: bool,
     /// The user that the client is logged in as, with the rules in force.
     pub(crate) user: Arc<User>,
+    /// The names of the users as whom the client has subscribed before its last login.
+    pub(crate) former_users: BTreeSet<Arc<[u8]>>,
     pub(crate) no_evict: bool,
     pub(crate) reply_mode: ReplyMode,
     pub(crate) channels: BTreeSet<Vec<u8>>,
@@ -159,7 +161,7 @@ impl Clients {
             pubsub_limit: settings.pubsub_limit,
             timeout_ms: settings.timeout_s * 1000,
             checked_at: now,
-            protected_mode: settings.protected_mode,
+            protected_mode: settings.protected_mode == Some(true),
             connections_received: 0,
             connections_rejected: 0,
             error_replies: 0,
@@ -256,6 +258,7 @@ impl Clients {
             authenticated: user.is_open(),
             is_anonymous: false,
             user: user.clone(),
+            former_users: BTreeSet::new(),
             no_evict: false,
             reply_mode: ReplyMode::On,
             channels: BTreeSet::new(),

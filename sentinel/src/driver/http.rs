@@ -19,7 +19,8 @@ const OF_MASTER: [(&str, &str, f64); 7] = [
 impl Driver {
     /// Answers a question of the HTTP server.
     pub(super) fn answer_http(&self, request: Request, now: Ms) {
-        let is_protected = self.settings.protected_mode && self.acl.default_user().needs_no_password();
+        let is_protected =
+            self.settings.protected_mode == Some(true) && self.acl.default_user().needs_no_password();
         let answer = match request.question {
             _ if is_protected && !request.is_local => Answer::Forbidden(
                 "This Sentinel is in protected mode, and answers only on the loopback. Give the default user a password, or \

@@ -9,8 +9,9 @@ use redoubt_wire::session::{client, login};
 use super::acl::Acl;
 use super::caller::Caller;
 use super::clients::Client;
-use super::command_table::{self, Renames};
+use super::command_table;
 use super::roster::Listeners;
+use super::settings::Settings;
 use super::{Driver, info, reserved};
 use crate::core::timers::Ms;
 use crate::core::{ClientId, Input};
@@ -53,7 +54,7 @@ impl Driver {
     fn carry_out_request(&mut self, id: ClientId, argv: Vec<Vec<u8>>, now: Ms) {
         let Some(client) = self.clients.all.get_mut(&id) else { return };
         let protocol = client.protocol;
-        let admitted = admit(client, &argv, &self.settings.renames, &mut self.acl, now);
+        let admitted = admit(client, &argv, &self.settings, &mut self.acl, now);
         if self.clients.is_on_trial(id) {
             let words: Vec<&[u8]> = argv.iter().map(Vec::as_slice).collect();
             let spec = admitted.as_ref().ok().copied().or_else(|| command_table::find(&words));
@@ -229,12 +230,12 @@ impl Driver {
 fn admit(
     client: &mut Client,
     argv: &[Vec<u8>],
-    renames: &Renames,
+    settings: &Settings,
     acl: &mut Acl,
     now: Ms,
 ) -> Result<&'static CommandSpec, String> {
     let texts = || argv.iter().map(|word| String::from_utf8_lossy(word).into_owned()).collect::<Vec<_>>();
-    let own_name = renames.original(&String::from_utf8_lossy(&argv[0])).map(str::as_bytes);
+    let own_name = settings.renames.original(&String::from_utf8_lossy(&argv[0])).map(str::as_bytes);
     let words: Vec<&[u8]> = own_name.into_iter().chain(argv[1..].iter().map(Vec::as_slice)).collect();
     let Some(own_name) = own_name else { return Err(unknown_command(&texts())) };
     let Some(spec) = command_table::find(&words) else {
@@ -253,6 +254,9 @@ fn admit(
         return Err(NOAUTH.into());
     }
     acl.permit(client, spec, &words, now)?;
+    if settings.protected_mode.is_none() {
+        Acl::permit_guest(client, spec)?;
+    }
     let subscribes = matches!(spec.name, "subscribe" | "psubscribe");
     let is_large = || {
         client.subscriptions() >= ANONYMOUS_SUBSCRIPTIONS

@@ -38,7 +38,7 @@ impl Bench {
         let (mut bench, terms) = (Bench { driver, queue, ends: Vec::new() }, Arc::new(terms));
         for id in 0..count {
             let (theirs, ours) = tokio::io::duplex(1 << 16);
-            serve(ClientId(id), Remote::default(), ours, &terms);
+            serve(ClientId(id), Remote { is_local: true, ..Remote::default() }, ours, &terms);
             bench.ends.push(theirs);
             bench.take_event().await;
         }

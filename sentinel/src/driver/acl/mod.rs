@@ -5,6 +5,7 @@
 //! the state, or in the file that `aclfile` names.
 
 mod catalog;
+mod guests;
 mod settings;
 
 use std::path::{Path, PathBuf};
@@ -16,7 +17,8 @@ use rand::Rng;
 use redoubt_net::tls::ClientUser;
 use redoubt_wire::acl::file::{self, Origin};
 use redoubt_wire::acl::{
-    Call, Change, ChannelUses, Context, Denials, Denied, Event, KeyUses, Log, Reason, User, Users, answers,
+    Call, Change, ChannelUses, Context, DEFAULT_USER, Denials, Denied, Event, KeyUses, Log, Reason, User,
+    Users, answers,
 };
 use redoubt_wire::commands::spec::{CommandSpec, Flags};
 use redoubt_wire::directives::check::Check;
@@ -141,6 +143,17 @@ impl Acl {
         )
     }
 
+    /// Checks a call of a client that may be anybody on another host, unless the file has a line `protected-mode`.
+    ///
+    /// # Errors
+    /// Fails with the error that the client gets.
+    pub(super) fn permit_guest(client: &Client, spec: &CommandSpec) -> Result<(), String> {
+        let is_guest = !client.remote.is_local
+            && &**client.user.name() == DEFAULT_USER
+            && client.user.needs_no_password();
+        if is_guest { guests::check(spec) } else { Ok(()) }
+    }
+
     /// Checks a call against the rules of the client's user, and logs a denial.
     ///
     /// # Errors
@@ -176,6 +189,11 @@ impl Acl {
     ) -> bool {
         match self.users.log_in_or(password_only_user, user, password) {
             Some(user) => {
+                if client.subscriptions() == 0 {
+                    client.former_users.clear();
+                } else if client.user.name() != user.name() {
+                    client.former_users.insert(client.user.name().clone());
+                }
                 client.user = user;
                 (client.authenticated, client.is_anonymous) = (true, false);
                 true
@@ -260,11 +278,12 @@ impl AclHost for Caller<'_> {
     fn user_changed(&mut self, change: &Change) {
         let listeners_stay = change.keeps_channels();
         let mut lost = Vec::new();
-        for client in
-            self.driver.clients.all.values_mut().filter(|client| client.user.name() == change.now.name())
-        {
-            client.user = change.now.clone();
-            if !listeners_stay && !may_go_on_listening(client) {
+        for client in self.driver.clients.all.values_mut() {
+            if client.user.name() == change.now.name() {
+                client.user = change.now.clone();
+            }
+            let is_concerned = user_names(client).any(|name| name == &**change.now.name());
+            if is_concerned && !listeners_stay && !may_go_on_listening(client, &change.now) {
                 lost.push(client.id);
             }
         }
@@ -272,7 +291,7 @@ impl AclHost for Caller<'_> {
     }
 
     fn users_deleted(&mut self, users: &[Arc<User>]) {
-        self.close_clients_of(|user| users.iter().any(|gone| gone.name() == user.name()));
+        self.close_clients_of(|name| users.iter().any(|gone| &**gone.name() == name));
     }
 
     fn log(&mut self) -> &mut Log {
@@ -317,15 +336,16 @@ impl Caller<'_> {
     /// if their user is unchanged.
     fn users_loaded(&mut self) {
         let default = self.driver.acl.default_user().clone();
-        // Pass no earlier state of the default user, so that none of its subscribers is closed, as in Redis.
         self.user_changed(&Change { before: None, now: default.clone() });
-        self.close_clients_of(|user| user.name() != default.name());
+        self.close_clients_of(|name| name != &**default.name());
+        let deaf = self.driver.clients.all.values().filter(|client| !may_go_on_listening(client, &default));
+        Vec::from_iter(deaf.map(|client| client.id)).into_iter().for_each(|id| self.disconnect(id));
     }
 
-    fn close_clients_of(&mut self, is_gone: impl Fn(&User) -> bool) {
+    fn close_clients_of(&mut self, is_gone: impl Fn(&[u8]) -> bool) {
         let clients = self.driver.clients.all.values();
         let lost: Vec<ClientId> =
-            clients.filter(|client| is_gone(&client.user)).map(|client| client.id).collect();
+            clients.filter(|client| user_names(client).any(&is_gone)).map(|client| client.id).collect();
         lost.into_iter().for_each(|id| self.disconnect(id));
     }
 }
@@ -344,8 +364,12 @@ impl Driver {
         self.acl.users.replace_by(users);
         let mut lost = Vec::new();
         for client in self.clients.all.values_mut() {
-            let user = self.acl.users.get(client.user.name()).inspect(|user| client.user = Arc::clone(user));
-            if user.is_none() || !may_go_on_listening(client) {
+            if let Some(user) = self.acl.users.get(client.user.name()) {
+                client.user = user.clone();
+            }
+            let may_stay =
+                |name| self.acl.users.get(name).is_some_and(|user| may_go_on_listening(client, user));
+            if !user_names(client).all(may_stay) {
                 client.connection.abort();
                 lost.push(client.id);
             }
@@ -403,9 +427,15 @@ impl Driver {
 }
 
 /// Whether the client's user allows all of its subscriptions.
-fn may_go_on_listening(client: &Client) -> bool {
-    client.channels.iter().all(|channel| client.user.may_listen(channel, false))
-        && client.patterns.iter().all(|pattern| client.user.may_listen(pattern, true))
+fn may_go_on_listening(client: &Client, user: &User) -> bool {
+    client.channels.iter().all(|channel| user.may_listen(channel, false))
+        && client.patterns.iter().all(|pattern| user.may_listen(pattern, true))
+}
+
+/// The names of the client's user, and of former ones as whom it may still listen.
+fn user_names(client: &Client) -> impl Iterator<Item = &[u8]> {
+    let former = client.former_users.iter().take_while(|_| client.subscriptions() > 0);
+    std::iter::once(client.user.name()).chain(former).map(|name| &**name)
 }
 
 fn new_password(digits: usize) -> String {

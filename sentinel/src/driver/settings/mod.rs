@@ -51,8 +51,9 @@ pub struct Settings {
     pub start_apart: String,
     /// The zone that INFO names; empty for none.
     pub availability_zone: String,
-    /// Whether only the local host may connect while there is no password.
-    pub protected_mode: bool,
+    /// Whether only the local host may connect while there is no password. If the file does not say, other hosts are
+    /// guests (`acl/guests.rs`).
+    pub protected_mode: Option<bool>,
     /// Path of the Unix socket to listen on.
     pub unixsocket: Option<PathBuf>,
     /// The Unix socket's mode; 0 leaves it to the umask.
@@ -108,7 +109,7 @@ impl Default for Settings {
             bind_source: None,
             start_apart: String::new(),
             availability_zone: String::new(),
-            protected_mode: false,
+            protected_mode: None,
             unixsocket: None,
             unixsocketperm: 0,
             unixsocketgroup: String::new(),
@@ -251,7 +252,7 @@ impl Settings {
             ("bind-source-addr", &[ip]) => {
                 self.bind_source = Some(ip.parse().map_err(|_| format!("'{ip}' is not an IP address"))?);
             }
-            ("protected-mode", &[v]) => self.protected_mode = flag(v)?,
+            ("protected-mode", &[v]) => self.protected_mode = Some(flag(v)?),
             // The program has already changed to the `dir` directory.
             ("dir", &[_]) => {}
             // The program has already added its state to the directives.

@@ -24,10 +24,11 @@ pub(crate) fn usual_lines(settings: &Settings, directives: &[Directive], file: &
         let elsewhere = |d: &&Directive| d.origin.is_included_by(file);
         directives.iter().filter(elsewhere).any(says_it)
     };
-    let mut lines = vec![
-        ("port", format!("port {}", settings.network.port)),
-        ("protected-mode", format!("protected-mode {}", if settings.protected_mode { "yes" } else { "no" })),
-    ];
+    let mut lines = vec![("port", format!("port {}", settings.network.port))];
+    // Neither value means what the absence of this line does.
+    if let Some(is_on) = settings.protected_mode {
+        lines.push(("protected-mode", format!("protected-mode {}", if is_on { "yes" } else { "no" })));
+    }
     // A relative `--dir` is resolved from the file's `dir`, so writing the result would move it further at the next
     // start.
     let leads_on = |d: &Directive| {
