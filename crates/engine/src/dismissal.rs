@@ -324,6 +324,7 @@ mod tests {
     #[test]
     fn a_kill_ends_a_wait_that_began_after_the_handover() {
         let mut h = Harness::new();
+        h.run("SET k v");
         hand_over(&mut h, "sentinel-0123abcd-cmd");
         let (reader, operator) = (h.connect(), h.connect());
         assert_eq!(h.run_as(reader, "XREAD BLOCK 0 STREAMS log $"), "");

@@ -89,6 +89,8 @@ errors! {
     FORGETFUL_MASTER = "READONLY You can't write against a former master that has lost data in its restart: wait for the failover to the replica that has them (repl-hold-timeout).";
     /// `min-replicas-to-write` is not met.
     NO_REPLICAS = "NOREPLICAS Not enough good replicas to write.";
+    /// A replica has yet to receive its master's data. Libraries match the first words, which are those of `LOADING`.
+    NO_COPY = "LOADING Redis is loading the dataset in memory: this replica has no whole copy of its master's data yet";
     /// The link to the master is down, and `replica-serve-stale-data` is off.
     MASTER_DOWN = "MASTERDOWN Link with MASTER is down and replica-serve-stale-data is set to 'no'.";
     /// The dataset is still being loaded.

@@ -5,6 +5,7 @@
 use super::acl::context_of;
 use super::commands::Command;
 use super::commands::spec::Flags;
+use super::config::StaleData;
 use super::error::{self, CommandError};
 use super::insync::{is_about_keys, refused};
 use super::load::Loading;
@@ -110,6 +111,9 @@ impl Engine {
         if unanswered {
             return Err(error::LOADING);
         }
+        if self.lacks_copy_for(flags) {
+            return Err(error::NO_COPY);
+        }
         if session.class == Class::Replica
             && (write || flags.has(Flags::READONLY) || flags.has(Flags::MAY_REPLICATE))
         {
@@ -202,7 +206,18 @@ impl Engine {
     /// Whether this is a replica that has lost its master and is configured not to serve stale data.
     pub(super) fn refuses_stale_data(&self) -> bool {
         matches!(self.role, Role::Replica { link_up: false, .. })
-            && !self.settings.config.replica_serve_stale_data
+            && self.settings.config.replica_serve_stale_data == StaleData::No
+    }
+
+    /// Whether a command with these flags would answer from a replica that has no whole copy of its master's data yet,
+    /// and so might say that a key does not exist.
+    #[inline]
+    pub(super) fn lacks_copy_for(&self, flags: Flags) -> bool {
+        matches!(self.role, Role::Replica { link_up: false, .. })
+            && (flags.has(Flags::READONLY) || flags.has(Flags::WRITE))
+            && self.settings.config.replica_serve_stale_data == StaleData::Auto
+            && self.replication.link().is_some_and(|link| link.in_sync_until().is_none())
+            && (self.dataset.is_partial || self.dataset.keyspace.is_empty())
     }
 
     /// Whether a pause postpones the command: a client's, or one of our master's stream.

@@ -34,7 +34,12 @@ pub(super) fn is_about_keys(session: &Session, command: &Command) -> bool {
             || command.runs_script()
             || matches!(
                 &*command.full_name,
-                "function|list" | "function|dump" | "script|load" | "script|flush"
+                "function|list"
+                    | "function|dump"
+                    | "script|load"
+                    | "script|flush"
+                    | "cluster|getkeysinslot"
+                    | "cluster|countkeysinslot"
             )
     };
     is(command)

@@ -40,6 +40,8 @@ pub struct Dataset {
     pub(crate) keyspace: Keyspace,
     /// A dataset that is being loaded beside the current one, and will replace it.
     pub(crate) incoming: Option<Keyspace>,
+    /// The keys are only the sound part of damaged files, and no master has made up for the rest yet.
+    pub is_partial: bool,
     /// Whether a dataset is being loaded.
     pub loading: Loading,
     /// The value of `loading` at the last check of the key index: a dataset that was loaded since has changed all keys.
@@ -57,6 +59,7 @@ pub struct Dataset {
 impl Dataset {
     pub(crate) fn new(keyspace: Keyspace) -> Self {
         Dataset {
+            is_partial: false,
             keyspace,
             incoming: None,
             loading: Loading::No,

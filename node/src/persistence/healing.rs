@@ -81,6 +81,7 @@ pub(crate) fn keep_damaged_files(shared: &Shared, damage: &Damage, terms: Option
     core.engine.figures.history.add(event);
     core.engine.figures.facts.persistence.file.stale = true;
     core.keeps_damaged_files = true;
+    core.engine.dataset.is_partial = true;
 }
 
 /// Renames the damaged files, if there are any, since new ones are about to be written. Blocks.
@@ -144,4 +145,5 @@ pub(crate) fn end_keeping_if_confirmed(core: &mut Core) {
         Some(_) => true,
         None => replication.feed.insync.is_waiting(),
     };
+    core.engine.dataset.is_partial = core.keeps_damaged_files;
 }

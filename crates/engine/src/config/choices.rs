@@ -129,6 +129,16 @@ choices! {
         ResetChannels = "resetchannels",
     }
 
+    /// Whether a replica answers reads while it has no link to its master.
+    StaleData {
+        /// A replica answers if it has a whole copy, however old.
+        Auto = "auto",
+        /// A replica answers from whatever it has.
+        Yes = "yes",
+        /// A replica answers MASTERDOWN.
+        No = "no",
+    }
+
     /// Which clients may use a dangerous facility.
     ProtectedAction {
         /// No client may perform the protected action.

@@ -300,8 +300,8 @@ directives! {
     "masterauth" | "primaryauth" [SENSITIVE] masterauth: Option<Secret> = None, Text;
     /// User to authenticate as with the master; empty for the default user.
     "masteruser" | "primaryuser" [SENSITIVE] masteruser: Option<String> = None, Text;
-    /// Answers reads from old data while the master is away.
-    "replica-serve-stale-data" | "slave-serve-stale-data" replica_serve_stale_data: bool = true, YesNo;
+    /// Answers reads from old data while the master is away. `auto` is Redoubt's own: it does so only with a whole copy, and answers `LOADING` until then.
+    "replica-serve-stale-data" | "slave-serve-stale-data" replica_serve_stale_data: StaleData = StaleData::Auto, OneOf;
     /// Refuses writes of clients on a replica.
     "replica-read-only" | "slave-read-only" replica_read_only: bool = true, YesNo;
     /// A restarted master that had replicas refuses writes until a replica resumes replication from it, or the Sentinels confirm its role. Redoubt's own.
@@ -506,7 +506,7 @@ directives! {
     "notify-keyspace-events" notify_keyspace_events: KeyspaceEvents = KeyspaceEvents::NONE, EventLetters;
     /// Milliseconds after which other clients are answered BUSY while a script runs; 0 lets them wait.
     "busy-reply-threshold" | "lua-time-limit" busy_reply_threshold_ms: u64 = 5000, int(0, LONG_MAX);
-    /// Memory that Lua may use for scripts, and separately for functions, in bytes or in percent of `maxmemory`; 0 for no limit. `auto` gives a script the room of a command. A script that has written also gets what the node can spare. Redoubt's own.
+    /// Memory that Lua may use for scripts, and separately for functions, in bytes or in percent of `maxmemory`; 0 for no limit. `auto` gives a script the room of a command. A script that has written gets half of what the host has left. Redoubt's own.
     "lua-memory-limit" lua_memory_limit: Share = Share::Auto, BytesOrPercent;
     /// Microseconds from which a command enters the slow log; 0 logs all, -1 none.
     "slowlog-log-slower-than" | "commandlog-execution-slower-than" slowlog_log_slower_than_us: i64 = 10000, int(-1, LONG_MAX);

@@ -66,6 +66,7 @@ fn a_transaction_whose_watched_key_has_changed_is_not_judged_by_its_commands() {
 #[test]
 fn exec_may_do_no_more_than_each_of_its_commands() {
     let mut h = Harness::new();
+    h.run("SET k v");
     h.run("REPLICAOF localhost 1");
     h.run("MULTI");
     h.run("GET k");
@@ -89,4 +90,23 @@ fn a_request_of_http_ends_the_connection_before_its_body_is_read() {
             matches!(&h.engine.take_outputs()[..], [Output::Log(line)] if line.contains("127.0.0.1:50001"))
         );
     }
+}
+
+#[test]
+fn a_replica_without_a_whole_copy_does_not_say_that_keys_are_missing() {
+    let mut h = Harness::new();
+    h.run("REPLICAOF 127.0.0.1 1");
+    for line in ["GET k", "EXISTS k", "DBSIZE", "SCAN 0", "EVAL \"return redis.call('get', 'k')\" 0"] {
+        assert!(h.run(line).starts_with("-LOADING"), "{line}");
+    }
+    assert_eq!(h.run("PING"), "+PONG\r\n");
+    h.run("CONFIG SET replica-serve-stale-data yes");
+    assert_eq!(h.run("GET k"), "$-1\r\n");
+
+    let mut h = Harness::new();
+    h.run("SET k v");
+    h.run("REPLICAOF 127.0.0.1 1");
+    assert_eq!(h.run("GET k"), "$1\r\nv\r\n", "old data are served");
+    h.engine.dataset.is_partial = true;
+    assert!(h.run("GET other").starts_with("-LOADING"));
 }

@@ -201,6 +201,9 @@ impl Run<'_> {
         if engine.refuses_stale_data() && !command.has(Flags::STALE) {
             return Err(CommandError::new("ERR Can not execute the command on a stale replica"));
         }
+        if engine.lacks_copy_for(command.spec.flags) {
+            return Err(error::NO_COPY);
+        }
         if let Err(denied) = engine.permit(self.session, command, args, Context::Lua) {
             let why = denied.text(self.session.user(), &command.full_name);
             return Err(CommandError::new(format!("ERR ACL failure in script: {why}")));
