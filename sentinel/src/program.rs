@@ -224,6 +224,7 @@ async fn serve(
     service: Service,
     background: bool,
 ) -> Result<i32, String> {
+    redoubt_wire::service::keep_files_from_others();
     let ledger = files.declared.as_ref().map(|declared| &declared.ledger);
     let acl = Acl::at_start(&settings.acl, config.globals.requirepass.as_deref(), ledger)?;
     let (events, queue) = tokio::sync::mpsc::unbounded_channel();

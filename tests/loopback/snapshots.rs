@@ -187,3 +187,18 @@ async fn memory_that_the_system_refuses_is_told_in_the_log() {
     assert!(node.ask::<String>(&["DEBUG", "POPULATE", "5000", "key", "100000"]).await.is_err());
     assert!(node.log().contains("# Out Of Memory allocating "), "{}", node.log());
 }
+
+#[tokio::test]
+async fn other_users_can_read_none_of_the_data_files() {
+    let scratch = scratch();
+    let node = node(&scratch).await;
+    for command in [&["SET", "key", "value"][..], &["SAVE"], &["CONFIG", "SET", "appendonly", "yes"]] {
+        let _: String = node.ask(command).await.unwrap();
+    }
+    let data = scratch.path().join("data");
+    let has_file = async || data.join("appendonlydir").metadata();
+    wait::until("the append-only file is begun", LIMIT, has_file).await.unwrap();
+    for name in ["dump.rdb", "appendonlydir"] {
+        assert_eq!(std::fs::metadata(data.join(name)).unwrap().mode() & 0o007, 0, "{name}");
+    }
+}

@@ -12,8 +12,8 @@ pub fn shown<'a>(command: &Command, args: &[&'a [u8]]) -> Vec<&'a [u8]> {
     match command.full_name.as_str() {
         "auth" => shown[1..].fill(REDACTED),
         "hello" => {
-            let auth = args.iter().skip(2).position(|a| a.eq_ignore_ascii_case(b"auth"));
-            if let Some(secrets) = auth.and_then(|at| shown.get_mut(at + 3..)) {
+            let auth = args.iter().position(|a| a.eq_ignore_ascii_case(b"auth"));
+            if let Some(secrets) = auth.and_then(|at| shown.get_mut(at + 1..)) {
                 secrets.iter_mut().take(2).for_each(|arg| *arg = REDACTED);
             }
         }
@@ -37,9 +37,10 @@ pub fn shown<'a>(command: &Command, args: &[&'a [u8]]) -> Vec<&'a [u8]> {
         }
         "acl|setuser" => shown[2..].fill(REDACTED),
         "config|set" => {
-            for pair in shown[2..].as_chunks_mut::<2>().0 {
-                if is_sensitive(pair[0]) {
-                    pair[1] = REDACTED;
+            // A call that lacks a word is refused, but still shown. So each position counts.
+            for at in 3..args.len() {
+                if is_sensitive(args[at - 1]) {
+                    shown[at] = REDACTED;
                 }
             }
         }
@@ -75,5 +76,14 @@ mod tests {
             &[b"MIGRATE", b"h", b"1", b"", b"0", b"0", b"AUTH2", REDACTED, REDACTED, b"KEYS", b"auth", b"k"],
         );
         check(&[b"SET", b"requirepass", b"v"], &[b"SET", b"requirepass", b"v"]);
+    }
+
+    #[test]
+    fn a_call_that_lacks_a_word_shows_no_secret_either() {
+        check(&[b"HELLO", b"AUTH", b"u", b"p"], &[b"HELLO", b"AUTH", REDACTED, REDACTED]);
+        check(
+            &[b"CONFIG", b"SET", b"port", b"masterauth", b"p"],
+            &[b"CONFIG", b"SET", b"port", b"masterauth", REDACTED],
+        );
     }
 }

@@ -8,12 +8,14 @@
 //! the next start what a crash interrupted.
 
 use std::ffi::{OsStr, OsString};
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, File, Metadata, OpenOptions, Permissions};
 use std::io::{self, ErrorKind, Write};
-use std::os::unix::fs::{FileExt, MetadataExt, fchown};
+use std::os::unix::fs::{FileExt, MetadataExt, PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
 
 use tempfile::NamedTempFile;
+
+use crate::directives::holds_password;
 
 /// The way in which a file's text was replaced.
 #[derive(Debug)]
@@ -32,7 +34,7 @@ pub struct Recovered {
 }
 
 /// Replaces the text of the file at `path`; on disk when this returns. Mode and owner of the
-/// file stay.
+/// file stay, except that other users lose their rights to a text with a password.
 ///
 /// # Errors
 /// The file or the temporary one beside it cannot be written or flushed. The old text is then in place, or else
@@ -100,17 +102,25 @@ fn write_beside(path: &Path, text: &[u8]) -> io::Result<NamedTempFile> {
             // Only root can change a file's owner; for other users the file becomes theirs, as with every editor.
             let _ = fchown(file, Some(old.uid()), Some(old.gid()));
         }
-        file.set_permissions(old.permissions())?;
+        file.set_permissions(permissions_for(text, &old))?;
     }
     file.sync_all()?;
     Ok(temporary)
+}
+
+fn permissions_for(text: &[u8], old: &Metadata) -> Permissions {
+    let is_exposed = old.mode() & 0o007 != 0 && holds_password(text);
+    Permissions::from_mode(if is_exposed { old.mode() & !0o007 } else { old.mode() })
 }
 
 /// Overwrites a file in place: in one call, and without leaving a tail of the old text to be read as part of the new
 /// one.
 fn overwrite(path: &Path, text: &[u8]) -> io::Result<()> {
     let file = OpenOptions::new().write(true).open(path)?;
-    let old_len = file.metadata()?.len() as usize;
+    let old = file.metadata()?;
+    // Only the file's owner can change its mode, and has chosen it otherwise.
+    let _ = file.set_permissions(permissions_for(text, &old));
+    let old_len = old.len() as usize;
     let mut padded = text.to_vec();
     padded.resize(text.len().max(old_len), b'\n');
     file.write_all_at(&padded, 0)?;
@@ -171,6 +181,22 @@ mod tests {
         assert_eq!(fs::read(&path).unwrap(), b"new\n");
         assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o640);
         assert_eq!(files_in(&dir), 1);
+    }
+
+    #[test]
+    fn other_users_cannot_read_a_password_that_is_written_into_their_view() {
+        for (text, mode) in [
+            ("port 7000\nuser default on nopass ~* +@all\n# requirepass foobared\n", 0o644),
+            ("requirepass \"secret\"\n", 0o640),
+            ("sentinel auth-pass mymaster secret\n", 0o640),
+            ("masterauth: secret\n", 0o640),
+            (&format!("user app on #{} ~*\n", "ab".repeat(32)), 0o640),
+        ] {
+            let (_dir, path) = folder_with("old");
+            fs::set_permissions(&path, Permissions::from_mode(0o644)).unwrap();
+            replace(&path, text.as_bytes()).unwrap();
+            assert_eq!(fs::metadata(&path).unwrap().mode() & 0o777, mode, "{text}");
+        }
     }
 
     #[test]

@@ -22,6 +22,11 @@ const INSTANCE_LABELS: [&str; 10] = [
     "master_replid",
 ];
 
+/// The codes of the errors that the programs themselves answer with.
+const ERROR_CODES: &str = "ASK BUSY BUSYGROUP BUSYKEY CLUSTERDOWN CROSSSLOT DENIED ERR EXECABORT INPROG INVALIDOBJ IOERR LOADING \
+    MASTERDOWN MISCONF MOVED NOAUTH NOGOODSLAVE NOGROUP NOMASTERLINK NOPERM NOPROOF NOPROTO NOQUORUM NOREPLICAS NOSCRIPT \
+    NOTBUSY NOTREADY OOM READONLY REDIRECT TRYAGAIN UNBLOCKED UNCOMMITTED UNKILLABLE WRONGPASS WRONGTYPE";
+
 /// The fields of one INFO, by name.
 struct Fields<'a>(HashMap<&'a str, &'a str>);
 
@@ -87,7 +92,7 @@ impl Metrics {
         } else if let Some(command) = name.strip_prefix("latency_percentiles_usec_") {
             self.add_percentiles(command, value, fields.get(&format!("cmdstat_{command}")));
         } else if let Some(code) = name.strip_prefix("errorstat_") {
-            self.add_sample("redis_errors_total", "errorstat_*", &[("err", code)], part(value, "count")?);
+            self.add_errors(code, value, fields)?;
         } else if is_numbered("db") {
             self.add_database(name, value);
         } else if is_numbered("slave") {
@@ -104,6 +109,19 @@ impl Metrics {
         } else if !(is_numbered("listener") || name.ends_with("_human") || INSTANCE_LABELS.contains(&name)) {
             self.add_unlisted(name, number(value)?)?;
         }
+        Some(())
+    }
+
+    /// Adds the count of an error code. A script chooses its own codes, which may be keys, so those get one label.
+    fn add_errors(&mut self, code: &str, value: &str, fields: &Fields<'_>) -> Option<()> {
+        let is_known = |code: &str| ERROR_CODES.split(' ').any(|known| known == code);
+        let (mut label, mut count) = (code, part(value, "count")?);
+        if !is_known(code) {
+            let is_other = |name: &str| name.strip_prefix("errorstat_").is_some_and(|code| !is_known(code));
+            let others = fields.0.iter().filter(|(name, _)| is_other(name));
+            (label, count) = ("other", others.filter_map(|(_, value)| part(value, "count")).sum());
+        }
+        self.add_sample("redis_errors_total", "errorstat_*", &[("err", label)], count);
         Some(())
     }
 

@@ -145,3 +145,12 @@ fn no_field_is_listed_twice() {
     let mut seen = BTreeSet::new();
     names::places().for_each(|(field, _)| assert!(seen.insert(field), "{field}"));
 }
+
+#[test]
+fn the_error_codes_of_scripts_are_counted_but_not_shown() {
+    let mut metrics = Metrics::default();
+    metrics.add_info("errorstat_OOM:count=1\r\nerrorstat_ticket_42:count=2\r\nerrorstat_SECRET:count=3\r\n");
+    let text = metrics.to_string();
+    let errors = Vec::from_iter(text.lines().filter(|line| line.starts_with("redis_errors_total")));
+    assert_eq!(errors, ["redis_errors_total{err=\"OOM\"} 1", "redis_errors_total{err=\"other\"} 5"]);
+}

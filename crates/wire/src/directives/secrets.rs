@@ -57,6 +57,21 @@ fn without_secrets(line: &str) -> String {
     }
 }
 
+/// Whether the text of a configuration, an ACL file or a file of state has a password, or the hash of one.
+pub(crate) fn holds_password(text: &[u8]) -> bool {
+    for line in String::from_utf8_lossy(text).lines().filter(|line| !line.trim_start().starts_with('#')) {
+        let words = Vec::from_iter(line.split_whitespace().map(|word| word.trim_matches(['"', '\''])));
+        let is_password_of_user =
+            |word: &&str| word.starts_with('>') || word.starts_with('#') && word.len() > 64;
+        let is_directive =
+            |word: &&str| announces_secret(word) && !word.starts_with("user") && *word != "nopass";
+        if words.iter().any(is_password_of_user) || words.iter().take(2).any(is_directive) {
+            return true;
+        }
+    }
+    false
+}
+
 fn announces_secret(word: &str) -> bool {
     let word = word.split('=').next().unwrap_or_default().to_ascii_lowercase();
     let word = word.trim_matches([':', '"']);

@@ -1,7 +1,10 @@
 //! Running in the background as a daemon, and the pid file.
 
 use std::fs;
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
+
+use nix::sys::stat::{Mode, umask};
 
 use crate::directives::os_text;
 use crate::log::{notice, warning};
@@ -19,6 +22,13 @@ pub fn daemonize() -> Result<(), String> {
     nix::unistd::daemon(true, false).map_err(|e| format!("Can't run in the background: {}", e.desc()))
 }
 
+/// Denies other users all rights to the files that the process makes from now on, since these hold data and passwords.
+/// The owner's group keeps what the umask allows.
+pub fn keep_files_from_others() {
+    let inherited = umask(Mode::S_IRWXO);
+    umask(inherited | Mode::S_IRWXO);
+}
+
 /// A pid file that this process has written.
 #[derive(Debug)]
 pub struct PidFile(PathBuf);
@@ -31,7 +41,13 @@ impl PidFile {
         // Make the path absolute: the working directory may change before the file is removed.
         let path = std::path::absolute(path).unwrap_or_else(|_| path.to_path_buf());
         match fs::write(&path, format!("{}\n", std::process::id())) {
-            Ok(()) => Some(PidFile(path)),
+            Ok(()) => {
+                // Every user may learn the id. A file that is not ours, such as /dev/null, keeps its mode.
+                if fs::metadata(&path).is_ok_and(|found| found.is_file()) {
+                    let _ = fs::set_permissions(&path, fs::Permissions::from_mode(0o644));
+                }
+                Some(PidFile(path))
+            }
             Err(error) => {
                 warning!("Failed to write PID file: {} ({})", os_text(&error), path.display());
                 None

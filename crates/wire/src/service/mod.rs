@@ -14,7 +14,7 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 use std::{env, io};
 
-pub use background::{PidFile, daemonize};
+pub use background::{PidFile, daemonize, keep_files_from_others};
 use nix::sys::signal::{Signal, raise};
 use nix::time::{ClockId, clock_gettime};
 use notify::{Delivery, Manager};

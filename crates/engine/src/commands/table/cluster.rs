@@ -308,7 +308,7 @@ pub static CLUSTER_REPLICAS: CommandSpec =
 /// The spec of `CLUSTER REPLICATE`.
 pub static CLUSTER_REPLICATE: CommandSpec =
     sub("replicate", 3, "3.0.0", "O(1)", "Makes this node a replica of a master.")
-        .flags(CHANGES)
+        .flags(CHANGES.with(flags![NOSCRIPT]))
         .args(&[string("node-id")]);
 
 /// The spec of `CLUSTER RESET`.

@@ -205,6 +205,20 @@ fn a_script_can_be_killed_wherever_it_spends_its_time() {
     assert_eq!(eval(&mut h, "return (' a '):match('^%s*(.-)%s*$')"), "$1 a");
 }
 
+/// CVE-2026-125947.
+#[test]
+fn no_script_makes_its_node_a_replica() {
+    assert_replies(&[("return redis.call('cluster', 'replicate', 'x')", "not allowed from script")]);
+}
+
+#[test]
+fn neither_a_first_line_nor_the_metatable_of_an_error_escapes_its_reply() {
+    assert_replies(&[
+        ("#!lua \"a\\r\\n+OK\"\nreturn 1", "-ERR Unknown lua shebang option: a  +OK"),
+        ("error(setmetatable({}, {__index = function() error('inner') end}))", "-ERR unknown error"),
+    ]);
+}
+
 #[test]
 fn no_text_shows_an_address() {
     assert_replies(&[
