@@ -11,7 +11,7 @@ use redis::{Connection, RedisResult, Value};
 use redoubt_lab::binaries::Binaries;
 use redoubt_lab::scratch::Scratch;
 use redoubt_lab::server::ServerSpec;
-use redoubt_simkit::seeds;
+use redoubt_simkit::seeds::Seeds;
 
 const MAXMEMORY: usize = 128 << 20;
 const CONSUMERS: u64 = 16;
@@ -64,8 +64,11 @@ fn fill(link: &mut Connection, rng: &mut StdRng, ids: &mut BTreeSet<u64>) {
 /// One of the ways in which consumers take elements, as a pipeline. The list `own` is used by no other consumer.
 fn random_step(rng: &mut StdRng, own: &str) -> Vec<Vec<String>> {
     let (key, other, count) = (list(rng), list(rng), rng.random_range(1..300));
-    let words = |lines: String| Vec::from_iter(lines.split(';').map(|line| line.split(' ').map(String::from).collect()));
-    let script = |code: &str| vec![["EVAL", code, "2", &key, &other, &count.to_string()].map(String::from).to_vec()];
+    let words = |lines: String| {
+        Vec::from_iter(lines.split(';').map(|line| line.split(' ').map(String::from).collect()))
+    };
+    let script =
+        |code: &str| vec![["EVAL", code, "2", &key, &other, &count.to_string()].map(String::from).to_vec()];
     match rng.random_range(0..10) {
         0 => words(format!("LPOP {key} {count}")),
         1 => words(format!("{}LLEN {key}", format!("RPOP {key};").repeat(count / 4))),
@@ -98,14 +101,15 @@ fn consume(url: &str, seed: u64) -> BTreeSet<u64> {
     ids
 }
 
-#[tokio::test]
-async fn each_element_ends_up_in_a_reply_or_in_the_data_within_twice_maxmemory() {
-    for seed in seeds::series("MEMORY", 2, 50) {
+#[test]
+fn each_element_ends_up_in_a_reply_or_in_the_data_within_twice_maxmemory() {
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    Seeds::new("MEMORY", 0..50, 2).run(|seed| {
         let scratch = Scratch::for_test(env!("CARGO_TARGET_TMPDIR")).unwrap();
         let program = Binaries::locate(None, None).unwrap().node;
         let spec = ServerSpec::with_file("node", &program, &["save \"\"", &format!("maxmemory {MAXMEMORY}")]);
-        let node = spec.start(&scratch).await.unwrap();
-        let facts = node.info("server").await.unwrap();
+        let node = runtime.block_on(spec.start(&scratch)).unwrap();
+        let facts = runtime.block_on(node.info("server")).unwrap();
         let url = format!("redis://127.0.0.1:{}", facts["tcp_port"]);
         let (mut link, mut rng, mut pushed) = (connect(&url), StdRng::seed_from_u64(seed), BTreeSet::new());
         fill(&mut link, &mut rng, &mut pushed);
@@ -119,24 +123,32 @@ async fn each_element_ends_up_in_a_reply_or_in_the_data_within_twice_maxmemory()
                 }
             });
             let url = &url;
-            let consumers = Vec::from_iter((0..CONSUMERS).map(|n| scope.spawn(move || consume(url, seed * CONSUMERS + n))));
+            let consumers = Vec::from_iter(
+                (0..CONSUMERS).map(|n| scope.spawn(move || consume(url, seed * CONSUMERS + n))),
+            );
             let results = Vec::from_iter(consumers.into_iter().map(|consumer| consumer.join()));
             is_over.store(true, Relaxed);
             found.extend(results.into_iter().flat_map(Result::unwrap));
         });
 
         let status = std::fs::read_to_string(format!("/proc/{}/status", facts["process_id"])).unwrap();
-        let peak_kib = status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.trim().strip_suffix(" kB"));
+        let peak_kib =
+            status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.trim().strip_suffix(" kB"));
         let peak = peak_kib.unwrap().parse::<usize>().unwrap() * 1024;
         let delivered = found.len();
         for key in redis::cmd("KEYS").arg("*:*").query::<Vec<String>>(&mut link).unwrap() {
-            while let reply @ Value::Array(_) = redis::cmd("LPOP").arg(&key).arg(4).query(&mut link).unwrap() {
+            while let reply @ Value::Array(_) = redis::cmd("LPOP").arg(&key).arg(4).query(&mut link).unwrap()
+            {
                 note_elements(&reply, &mut found);
             }
         }
-        println!("seed {seed}: {} elements, {delivered} delivered, a peak of {} MiB", pushed.len(), peak >> 20);
+        println!(
+            "seed {seed}: {} elements, {delivered} delivered, a peak of {} MiB",
+            pushed.len(),
+            peak >> 20
+        );
         assert!(found == pushed, "seed {seed}: {} elements are lost", pushed.difference(&found).count());
         assert!(delivered > 100, "seed {seed}: the consumers got only {delivered} elements");
-        assert!(peak < 2 * MAXMEMORY, "seed {seed}: the node took {} MiB", peak >> 20);
-    }
+        (peak >= 2 * MAXMEMORY).then(|| format!("the node took {} MiB", peak >> 20))
+    });
 }

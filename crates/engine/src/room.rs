@@ -184,8 +184,8 @@ impl Engine {
         (self.driver.host_bytes.saturating_sub((self.driver.memory_used)()) / 2).max(LEAST_BYTES)
     }
 
-    /// The bytes by which the owed replies may still grow. They may take what the data leave of `maxmemory`, and half
-    /// of it again.
+    /// The bytes by which the owed replies may still grow. They may take what the data leave of `maxmemory`, and a
+    /// quarter of it again.
     #[inline]
     fn may_still_owe(&self) -> usize {
         let (config, owed) = (&self.settings.config, self.clients.sessions.owed_bytes);
@@ -194,7 +194,7 @@ impl Engine {
         }
         let maxmemory = config.maxmemory as usize;
         let unused = maxmemory.saturating_sub((self.driver.memory_used)().saturating_sub(owed));
-        let beyond = (maxmemory / 2).max(config.clients_limit().unwrap_or(0)).max(2 * LEAST_BYTES);
+        let beyond = (maxmemory / 4).max(config.clients_limit().unwrap_or(0)).max(2 * LEAST_BYTES);
         unused.saturating_add(beyond).saturating_sub(owed)
     }
 

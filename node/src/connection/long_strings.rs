@@ -261,11 +261,15 @@ mod tests {
     async fn a_reply_that_is_built_outside_the_lock_ends_at_its_room_too() {
         let config = Config { maxmemory_clients: Share::Bytes(9_000_000), ..Config::default() };
         let draw = format!("SADD s {}\r\nSRANDMEMBER s -100000", "x".repeat(9000));
-        for (requests, expected) in [(&*draw, ":1\r\n"), (&format!("MGET{}", " longer".repeat(9)), "")] {
-            let (stage, seen, _) = replies(config.clone(), requests).await;
-            assert!(seen == expected, "{} bytes", seen.len());
-            assert_eq!(stage.shared.lock().engine.figures.stats.evicted_clients, 1);
-        }
+        let (stage, seen, _) = replies(config.clone(), &format!("MGET{}", " longer".repeat(9))).await;
+        assert_eq!((seen.len(), stage.shared.lock().engine.figures.stats.evicted_clients), (0, 1));
+        // This client has written, and so stays.
+        let (stage, seen, _) = replies(config, &format!("{draw}\r\nDEL s")).await;
+        assert!(
+            seen.starts_with(":1\r\n-OOM The command needs") && seen.contains("\n-OOM The write"),
+            "{seen:.400}"
+        );
+        assert_eq!(stage.run("SCARD s"), ":1\r\n");
     }
 
     #[tokio::test]

@@ -12,6 +12,7 @@ use std::collections::HashMap;
 
 use redoubt_engine::commands::client;
 use redoubt_engine::session::{Class, ClientId, Session};
+use redoubt_values::memory::purge;
 use redoubt_wire::notice;
 
 use super::Core;
@@ -76,6 +77,10 @@ impl Core {
         drop(earlier);
         let spare = Spare::new(bytes);
         self.engine.clients.sessions.spare_bytes = spare_bytes();
+        // Long replies, and the data that they take away, leave unused pages behind, which a full node cannot keep for seconds.
+        if self.engine.clients_limit().is_some() {
+            purge::after_using(bytes);
+        }
         spare
     }
 

@@ -241,7 +241,7 @@ fn a_command_that_could_not_deliver_or_hold_what_it_takes_is_refused_and_changes
         assert!(reply.starts_with("-OOM The command needs more than"), "{line}: {reply:.60}");
     }
     h.run("CONFIG SET lua-memory-limit 2mb");
-    assert!(h.run("EVAL \"return #redis.call('lpop', 'l', 5)\" 0").starts_with("-OOM The command"));
+    assert!(h.run("EVAL \"return #redis.call('lpop', 'l', 12)\" 0").starts_with("-OOM The command"));
     assert_eq!((h.engine.figures.stats.dirty, closed(&mut h)), (changes, vec![]));
     assert!(h.run("LPOP l 3").starts_with("*3\r\n"));
     h.engine.running.room = Some(LEAST_BYTES);

@@ -8,8 +8,8 @@
 
 use std::alloc::{GlobalAlloc, Layout};
 use std::io;
-use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::time::Duration;
 
 use tikv_jemalloc_ctl::{background_thread, epoch, opt, raw, stats};
@@ -74,12 +74,29 @@ pub fn only_in_bulk() -> io::Result<()> {
 /// # Errors
 /// Returns the system's error if no thread can be started.
 pub fn begin() -> io::Result<()> {
+    begin_if(|| true)
+}
+
+/// Counts `bytes` that were needed for a short time. After many, returns the unused pages if they exceed a tenth of the
+/// used ones.
+pub fn after_using(bytes: usize) {
+    static SUM: AtomicUsize = AtomicUsize::new(0);
+    if SUM.fetch_add(bytes, Relaxed) + bytes >= HUGE.size() {
+        SUM.store(0, Relaxed);
+        // Without a thread for this, the pages go back at their usual time.
+        let _ = begin_if(|| is_worthwhile().unwrap_or(true));
+    }
+}
+
+fn begin_if(is_due: fn() -> bool) -> io::Result<()> {
     static UNDER_WAY: AtomicBool = AtomicBool::new(false);
     if UNDER_WAY.swap(true, Relaxed) {
         return Ok(());
     }
-    let work = || {
-        let _ = now();
+    let work = move || {
+        if is_due() {
+            let _ = now();
+        }
         UNDER_WAY.store(false, Relaxed);
     };
     let thread = std::thread::Builder::new().name("purge".into()).spawn(work);

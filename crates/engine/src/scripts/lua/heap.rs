@@ -35,6 +35,17 @@ fn layout(size: usize) -> Layout {
     Layout::from_size_align(size, GRAIN).expect("no block has half of all addresses").pad_to_align()
 }
 
+/// Makes the system's allocator return its free pages. glibc would keep most of them for ever, and musl keeps none.
+pub(super) fn return_free_pages() {
+    #[cfg(target_env = "gnu")]
+    {
+        unsafe extern "C" {
+            safe fn malloc_trim(keep_bytes: usize) -> std::ffi::c_int;
+        }
+        malloc_trim(0);
+    }
+}
+
 impl Heap {
     pub fn used(&self) -> usize {
         self.used.get()

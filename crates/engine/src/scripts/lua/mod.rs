@@ -37,6 +37,8 @@ const INSTRUCTIONS_PER_CHECK: c_int = 1000;
 const SMALL_HEAP_BYTES: usize = 1024 * 1024;
 /// The garbage that may gather in a small heap, so that the standard library is not marked again every hundred scripts.
 const GARBAGE_BYTES: usize = 192 * 1024;
+/// The garbage from which its pages are returned to the system after a collection.
+const TRIM_BYTES: usize = 8 << 20;
 /// Lua's default collector pause: a cycle begins when the heap has doubled.
 const PAUSE_PERCENT: c_int = 200;
 /// Lua's default collector speed within a cycle, relative to allocation.
@@ -157,12 +159,16 @@ impl Lua {
     /// Collects until that frees little. Each collection only halves the table of strings, the stack, and the buffer in
     /// which Lua joins strings.
     fn shrink(&self) {
+        let swollen = self.heap().used();
         loop {
             let before = self.heap().used();
             self.collect();
             if before.saturating_sub(self.heap().used()) < GARBAGE_BYTES / 2 {
-                return;
+                break;
             }
+        }
+        if swollen.saturating_sub(self.heap().used()) > TRIM_BYTES {
+            heap::return_free_pages();
         }
     }
 
