@@ -11,7 +11,7 @@ use tokio::signal::unix::{SignalKind, signal};
 /// Copies the scripts from the folder `$0`, and makes the stubs. Each stub evaluates the variable `STUB`.
 const PREPARE: &str = r#"
     mkdir -p bin .ci crates/none tests/kubernetes target/tools-npm/node_modules/.bin
-    cp "$0"/{run,setup,Cargo.toml} tests
+    cp "$0"/{run,setup,inner-ring,Cargo.toml} tests
     cp "$0/../.ci/run" .ci
     touch calls crates/none/Cargo.toml
     printf '%s\n' '#!/bin/bash' 'call="${0##*/} $*"; echo "$call" >>calls; eval "$STUB"' >stub
@@ -130,22 +130,57 @@ async fn a_failure_a_failed_build_and_a_run_without_tests_do_not_pass() {
     run(&line, &no_build).await.ends(1, "but a build failed");
 }
 
+/// The lines of the inner ring: a test program, and a part of a test's name.
+fn inner_ring() -> impl Iterator<Item = (&'static str, &'static str)> {
+    include_str!("inner-ring")
+        .lines()
+        .filter(|line| !line.starts_with('#'))
+        .filter_map(|line| line.split_once(' '))
+}
+
+#[test]
+fn each_line_of_the_inner_ring_names_a_test() {
+    for (program, name) in inner_ring() {
+        let (modules, function) = name.rsplit_once("::").unwrap();
+        let file = format!("{}/{program}/{}.rs", env!("CARGO_MANIFEST_DIR"), modules.replace("::", "/"));
+        let source = std::fs::read_to_string(&file).unwrap_or_else(|error| panic!("{file}: {error}"));
+        assert!(source.contains(&format!("fn {function}")), "{file} has no test {function}");
+    }
+}
+
 #[tokio::test]
-async fn the_ci_script_runs_every_test_program_or_the_sanitizer() {
+async fn the_ci_script_runs_the_first_tier_and_the_inner_ring_or_the_sanitizer() {
     let ran = run(&format!(".ci/run {TWO_NEEDS} --without peers --without python"), PASSES).await.ends(0, "");
-    let [upper, ignored, first] = ran.calls_of(&["cargo test"])[..] else { panic!("{:?}", ran.calls) };
-    assert!(!first.contains("--ignored") && ignored.contains("--ignored"), "{first}\n{ignored}");
-    let left_by_cargo = include_str!("Cargo.toml").split("[[test]]").filter(|it| it.contains("test = false"));
-    for table in left_by_cargo {
-        let name = table.split('"').nth(1).unwrap();
-        assert!(upper.contains(&format!("--test {name} ")), "{name}: {upper}");
+    let [first, inner] = ran.calls_of(&["cargo test"])[..] else { panic!("{:?}", ran.calls) };
+    assert!(first.contains("--tests") && !first.contains("::"), "{first}");
+    for (program, name) in inner_ring() {
+        assert!(inner.contains(&format!("--test {program} ")) && inner.contains(name), "{name}: {inner}");
     }
     assert_eq!(run(".ci/run --sanitize", PASSES).await.ends(0, "").calls_of(&["sanitize"]), ["sanitize"]);
 }
 
 #[tokio::test]
+async fn the_subjects_together_have_every_test_program() {
+    let subjects = run("tests/run --subjects", PASSES).await.ends(0, "").said;
+    let left_by_cargo = include_str!("Cargo.toml").split("[[test]]").filter(|it| it.contains("test = false"));
+    assert!(
+        left_by_cargo
+            .into_iter()
+            .all(|table| subjects.lines().any(|name| table.split('"').nth(1) == Some(name)))
+    );
+    for subject in subjects.lines() {
+        let line = format!("tests/run --subject {subject} {TWO_NEEDS} --without peers --without python");
+        let ran = run(&line, PASSES).await.ends(0, "3 tests passed");
+        let [call] = ran.calls_of(&["cargo test"])[..] else { panic!("{:?}", ran.calls) };
+        let wanted = if subject == "ignored" { "--ignored".into() } else { format!("--test {subject} --") };
+        assert!(call.contains(&wanted), "{call}");
+    }
+    run("tests/run --subject none", PASSES).await.ends(2, "there is no subject 'none'");
+}
+
+#[tokio::test]
 async fn the_ci_script_fails_for_each_step_that_runs_beside_another() {
-    for step in ["cargo clippy", "cargo doc", "cargo test --workspace --profile full"] {
+    for step in ["cargo clippy", "cargo doc", "cargo test"] {
         let stub = format!("[[ $call != '{step}'* ]] || exit 101; {PASSES}");
         run(&format!(".ci/run {TWO_NEEDS} --without peers --without python"), &stub)
             .await
@@ -154,9 +189,9 @@ async fn the_ci_script_fails_for_each_step_that_runs_beside_another() {
 }
 
 #[tokio::test]
-async fn the_ci_script_names_the_failed_tests_of_the_upper_tiers_at_its_end() {
+async fn the_ci_script_names_the_failed_tests_at_its_end() {
     let stub = format!(
-        "[[ $call != 'cargo test --workspace --profile full'* ]] || {{ echo 'test a::b ... FAILED'; exit 101; }}; {PASSES}"
+        "[[ $call != 'cargo test'*--tests* ]] || {{ echo 'test a::b ... FAILED'; exit 101; }}; {PASSES}"
     );
     let line = format!(".ci/run {TWO_NEEDS} --without peers --without python 2>&1 | tail -n 3");
     run(&line, &stub).await.ends(0, "test a::b ... FAILED");

@@ -13,10 +13,12 @@ permissions:
 jobs:
   tests:
     runs-on: ubuntu-24.04
-    timeout-minutes: 150
+    timeout-minutes: 90
     steps:
       - uses: actions/checkout@v7
         with:
+          # tests/released builds the last release from the history.
+          fetch-depth: 0
           persist-credentials: false
       - uses: mamba-org/setup-micromamba@v3
       - uses: actions/setup-node@v7
@@ -26,8 +28,7 @@ jobs:
       - run: cargo install --locked cargo-nextest
       # The tests make their hosts in user namespaces, which Ubuntu restricts.
       - run: sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
-      # The tests' Kubernetes needs control groups of version 1, and the runner has version 2.
-      - run: sudo --preserve-env env "PATH=$PATH" .ci/run --without kubernetes
+      - run: sudo --preserve-env env "PATH=$PATH" .ci/run
 
   oldest-rust:
     runs-on: ubuntu-24.04

@@ -1,5 +1,6 @@
-# Runs the parts of `tests/run --long` once a week, each on a machine of its own. The part `upgrades` goes up from the
-# released programs and back to them, and `soak` upgrades under load.
+# Runs the parts of `tests/run --long` once a week, each on a machine of its own. Together they have every test of
+# every subject. The part `upgrades` goes up from the released programs and back to them, and `soak` upgrades
+# under load.
 name: Long tests
 
 on:

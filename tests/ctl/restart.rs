@@ -27,13 +27,23 @@ fn current() -> PathBuf {
     binaries::built("").unwrap()
 }
 
+/// A set gives these errors when the machine stalls for two seconds, with or without a restart.
+const STALLS: [&str; 2] = ["MASTERDOWN", "UNCOMMITTED"];
+
+fn last_release() -> PathBuf {
+    Path::new(env!("CARGO_TARGET_TMPDIR")).with_file_name("released")
+}
+
+/// The folders of an upgrade from the release in `folder`, and of the way back.
+fn up_and_back_from(folder: PathBuf) -> [PathBuf; 3] {
+    assert!(folder.join(PROGRAMS[0]).exists(), "run tests/released, which fills {}", folder.display());
+    [folder.clone(), current(), folder]
+}
+
 /// For each release, the folders of an upgrade from it and of the way back.
 fn up_and_back() -> [[PathBuf; 3]; 4] {
-    let last = Path::new(env!("CARGO_TARGET_TMPDIR")).with_file_name("released");
-    [last.join("first"), last.join("second"), last.join("third"), last].map(|folder| {
-        assert!(folder.join(PROGRAMS[0]).exists(), "run tests/released, which fills {}", folder.display());
-        [folder.clone(), current(), folder]
-    })
+    let last = last_release();
+    [last.join("first"), last.join("second"), last.join("third"), last].map(up_and_back_from)
 }
 
 /// Stands in for the hosts' packages and service managers.
@@ -191,13 +201,22 @@ async fn clients_of_sentinels_only_reconnect() {
 
 #[tokio::test]
 async fn an_in_sync_set_loses_nothing() {
-    // A set gives these errors when the machine stalls for two seconds, with or without a restart.
-    roll_under_sentinels(&[current(), current()], 1, &["MASTERDOWN", "UNCOMMITTED"]).await;
+    roll_under_sentinels(&[current(), current()], 1, &STALLS).await;
 }
 
 #[tokio::test]
 async fn clients_of_a_cluster_only_reconnect() {
     roll_cluster(&[current(), current()], 0).await;
+}
+
+#[tokio::test]
+async fn with_last_release_sentinels_with_a_set_go_up_and_back_under_load() {
+    roll_under_sentinels(&up_and_back_from(last_release()), 1, &STALLS).await;
+}
+
+#[tokio::test]
+async fn with_last_release_a_cluster_with_sets_goes_up_and_back_under_load() {
+    roll_cluster(&up_and_back_from(last_release()), 1).await;
 }
 
 #[tokio::test]
