@@ -14,16 +14,17 @@ x-member: &member
 x-node: &node
   <<: *member
   healthcheck: {test: redoubt-healthy, interval: 2s, timeout: 5s, start_period: 5m}
-  # A container is restarted sooner than the Sentinels notice its death, so a master waits until it is confirmed.
+  # The nodes name no role. Replies wait for a replica, so no failover loses an acknowledged write (docs/in-sync.md).
   environment:
     REDOUBT_FIRST_CONFIG: |
       protected-mode no
       appendonly yes
+      save ""
       runtime-dir /run/redoubt
-      master-rejoin-guard yes
+      target-sync-replicas 1
+      sync-when-alone yes
       repl-backlog-size 16mb
       repl-diskless-sync-delay 0
-      replicaof node-1 6379
 
 x-sentinel: &sentinel
   <<: *member
@@ -33,6 +34,10 @@ x-sentinel: &sentinel
       sentinel resolve-hostnames yes
       sentinel announce-hostnames yes
       sentinel monitor mymaster node-1 6379 2
+      sentinel node mymaster node-1 6379
+      sentinel node mymaster node-2 6379
+      sentinel node mymaster node-3 6379
+      sentinel recover-after-power-cut mymaster yes
       sentinel down-after-milliseconds mymaster 2000
       sentinel failover-timeout mymaster 30000
 
@@ -43,14 +48,6 @@ services:
     build: ../..
     command: node --replica-announce-ip node-1
     volumes: ["node-1:/data"]
-    environment:
-      REDOUBT_FIRST_CONFIG: |
-        protected-mode no
-        appendonly yes
-        runtime-dir /run/redoubt
-        master-rejoin-guard yes
-        repl-backlog-size 16mb
-        repl-diskless-sync-delay 0
   node-2:
     <<: *node
     command: node --replica-announce-ip node-2
@@ -61,15 +58,15 @@ services:
     volumes: ["node-3:/data"]
   sentinel-1:
     <<: *sentinel
-    command: sentinel --sentinel announce-ip sentinel-1
+    command: sentinel --protected-mode no --sentinel announce-ip sentinel-1
     volumes: ["sentinel-1:/data"]
   sentinel-2:
     <<: *sentinel
-    command: sentinel --sentinel announce-ip sentinel-2
+    command: sentinel --protected-mode no --sentinel announce-ip sentinel-2
     volumes: ["sentinel-2:/data"]
   sentinel-3:
     <<: *sentinel
-    command: sentinel --sentinel announce-ip sentinel-3
+    command: sentinel --protected-mode no --sentinel announce-ip sentinel-3
     volumes: ["sentinel-3:/data"]
 
 volumes:

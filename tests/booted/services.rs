@@ -22,10 +22,12 @@ fn install(root: &Path) {
         let path = root.join("etc/redoubt").join(name);
         fs::write(&path, fs::read_to_string(&path).unwrap() + lines).unwrap();
     };
-    // The dataset of the test takes six seconds to load.
+    // The dataset of the test takes six seconds to load. DEBUG POPULATE writes it into no append-only file.
     append(
         "node-6379.conf",
-        &format!("unixsocket {NODE_SOCKET}\nkey-load-delay 3000\nenable-debug-command yes\n"),
+        &format!(
+            "unixsocket {NODE_SOCKET}\nkey-load-delay 3000\nenable-debug-command yes\nappendonly no\nsave 300 100\n"
+        ),
     );
     let script = "sentinel notification-script m /usr/local/lib/hook\n";
     append(

@@ -33,6 +33,7 @@ mod planted;
 mod readme;
 mod repairs;
 mod restore;
+mod shipped;
 mod tls;
 mod typing;
 mod verbs;
