@@ -371,3 +371,15 @@ async fn a_password_changes_in_a_cluster_without_an_error_or_a_failover() {
     assert!(cluster.nodes.iter().all(|node| !file_of(node).contains("outdated")));
     operator.restarts(&mut cluster.nodes.iter_mut().collect::<Vec<_>>(), "outdated", "brand-new").await;
 }
+
+#[tokio::test]
+async fn a_typed_password_leaves_the_process_list() {
+    // The tool waits for the answer of a server that gives none.
+    let silent = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("redis://me:hush-one@{}", silent.local_addr().unwrap());
+    let tool =
+        crate::program().args(["status", &url, "-a", "hush-two", "--no-auth-warning"]).spawn().unwrap();
+    let _connection = silent.accept().await.unwrap();
+    let shown = std::fs::read_to_string(format!("/proc/{}/cmdline", tool.id().unwrap())).unwrap();
+    assert!(shown.contains("status") && !shown.contains("hush"), "{shown:?}");
+}

@@ -2,6 +2,8 @@
 //!
 //! The command line overrides the environment, and both override the file.
 
+use std::fs::File;
+use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use crate::link::tls::TlsFlags;
@@ -12,6 +14,8 @@ use redoubt_wire::directives::{self, Directive};
 use crate::options::Options;
 
 const SYSTEM_FILE: &str = "/etc/redoubt/redoubtctl.conf";
+/// The limit for a password, and for a file that holds one.
+pub const LONGEST_SECRET_BYTES: u64 = 4096;
 const DEFAULT_PORT: u16 = 6379;
 pub(crate) const NO_ADDRESS: &str = "No member is named. Pass ADDRESS, such as 10.0.0.1:6379, or --config with the folder \
                                      of `init`, or write `address HOST:PORT` into /etc/redoubt/redoubtctl.conf.";
@@ -194,11 +198,20 @@ fn file_in(folder: &Path) -> Result<PathBuf> {
 
 /// Reads a file that holds one line, with a password or another secret.
 pub fn password_in(file: &Path) -> Result<String> {
-    let text = redoubt_wire::input::read_text(file)
+    let mut bytes = Vec::new();
+    File::open(file)
+        .and_then(|opened| opened.take(LONGEST_SECRET_BYTES + 1).read_to_end(&mut bytes))
         .map_err(|why| error!("Cannot read {}: {why}", file.display()))?;
+    if bytes.len() as u64 > LONGEST_SECRET_BYTES {
+        return Err(error!(
+            "{} has more than {LONGEST_SECRET_BYTES} bytes. Name a file that holds only the password.",
+            file.display()
+        ));
+    }
+    let text = String::from_utf8(directives::decoded(&bytes).into_owned()).unwrap_or_default();
     match Vec::from_iter(redoubt_wire::input::password_text(&text, file).lines())[..] {
         [password] if !password.is_empty() => Ok(password.into()),
-        _ => Err(error!("{} has to hold one line, with the password.", file.display())),
+        _ => Err(error!("{} has to hold one line of text, with the password.", file.display())),
     }
 }
 
@@ -230,6 +243,17 @@ mod tests {
                 .ok()
                 .and_then(|it| it.login.password.zip(it.sentinel_login.password));
             assert_eq!(read, is_valid.then(|| ("a b".into(), "a b".into())), "{text:?}");
+        }
+    }
+
+    #[test]
+    fn a_password_file_ends_at_the_stated_limit() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, "x".repeat(4096)).unwrap();
+        assert_eq!(password_in(file.path()).unwrap().len(), 4096);
+        for text in ["x".repeat(4097), format!("x{}", "\n".repeat(5000))] {
+            std::fs::write(&file, text).unwrap();
+            assert!(password_in(file.path()).unwrap_err().to_string().contains("more than 4096 bytes"));
         }
     }
 

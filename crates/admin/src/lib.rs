@@ -12,6 +12,7 @@ pub mod interrupt;
 pub mod link;
 pub mod options;
 pub mod pauses;
+mod process_list;
 pub mod span;
 mod tenure;
 pub mod terminal;
@@ -57,8 +58,17 @@ impl std::ops::Deref for Admin {
 impl Admin {
     /// The state of a verb with these options, which has no login and knows no member yet.
     pub fn new(options: &Options) -> Admin {
+        if let Err(why) = process_list::hide_secrets(options.pass.as_deref())
+            && why.kind() != std::io::ErrorKind::NotFound
+        {
+            let _ = writeln!(
+                std::io::stderr(),
+                "Warning: a password stays in the process list: {why}. Use --config."
+            );
+        }
         if options.has_typed_password() && !options.no_auth_warning {
-            let warning = "Warning: other users can see a password on the command line. Use REDISCLI_AUTH or --askpass.";
+            let warning = "Warning: other users can see a password on the command line while the program starts. Use \
+                           REDISCLI_AUTH or --askpass.";
             let _ = writeln!(std::io::stderr(), "{warning}");
         }
         Admin {

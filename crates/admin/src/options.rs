@@ -53,7 +53,7 @@ pub struct Options {
     /// The user to log in as
     #[arg(long, global = true)]
     pub user: Option<String>,
-    /// The password, which other users of this machine can then see
+    /// The password, which other users of this machine can see while the program starts
     #[arg(short = 'a', long, global = true, env = "REDISCLI_AUTH", hide_env_values = true)]
     pub pass: Option<String>,
     /// Ask for the password

@@ -15,19 +15,17 @@ mod rules;
 pub mod user;
 
 use std::collections::BTreeMap;
-use std::io::{IsTerminal, Read};
+use std::io::IsTerminal;
 use std::path::Path;
 
+use redoubt_admin::access::{LONGEST_SECRET_BYTES, password_in};
 use redoubt_admin::deployment::{Deployment, Member, by_value};
 use redoubt_admin::terminal::joined;
 use redoubt_admin::{Error, Result, error};
-use redoubt_wire::directives::decoded;
 use serde_json::json;
 
 use crate::ctl::Ctl;
 use crate::table::{narrow_table, table};
-
-const LONGEST_SECRET_BYTES: u64 = 4096;
 
 /// The two kinds of member. Each has its own directives and users.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -134,14 +132,7 @@ fn why_absent(member: &Member) -> Option<String> {
 fn read_secret(ctl: &Ctl, file: Option<&Path>, what: &str) -> Result<String> {
     let ask = || ctl.out.login(None, None, true).map(|login| login.password.unwrap_or_default());
     let secret = match file {
-        Some(file) => {
-            let mut bytes = Vec::new();
-            std::fs::File::open(file)
-                .and_then(|file| file.take(LONGEST_SECRET_BYTES + 1).read_to_end(&mut bytes))
-                .map_err(|error| format!("Cannot read {}: {error}", file.display()))?;
-            let text = String::from_utf8(decoded(&bytes).into_owned()).unwrap_or_default();
-            redoubt_wire::input::password_text(&text, file).to_owned()
-        }
+        Some(file) => password_in(file)?,
         None if std::io::stdin().is_terminal() => {
             ctl.out.say(format_args!(">>> Type {what}, twice."));
             let first = ask()?;
