@@ -34,7 +34,7 @@ const LIMITS: &[[&str; 4]] = &[
     ["agent", "a password file", "{MAX_PASSWORD_FILE bytes}", AGENT],
     ["agent", "a reply of a node or Sentinel", "{value_bytes bytes}", "vip-hook/src/agent/links/connection.rs"],
     ["agent", "a request on its socket", "{LONGEST_REQUEST bytes}", "vip-hook/src/control.rs"],
-    ["`redoubtctl`", "a password file", "{LONGEST_SECRET_BYTES bytes}", "ctl/src/verbs/maintenance/settings/mod.rs"],
+    ["`redoubtctl`", "a password file", "{LONGEST_SECRET_BYTES bytes}", "crates/admin/src/access.rs"],
     ["`redoubtctl`", "the members of a deployment", "{MOST_MEMBERS}", "crates/admin/src/deployment/survey.rs"],
     ["`redoubtctl`", "a string in a reply", "{max_blob_len bytes}", "crates/wire/src/resp/value.rs"],
     ["all", "a configuration file, all included files together, an ACL file, or a file of state such as `nodes.conf`", "{MOST_BYTES bytes}", INPUT],
