@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use chrono::{NaiveDateTime, Utc};
 use redoubt_admin::transfer::backup::{
-    Entry, SUMMARY, Summary, TABLE, cannot_write, local_host_of, share_a_node, table_in,
+    Entry, SUMMARY, Summary, TABLE, cannot_write, local_host_of, make_folder, share_a_node, table_in,
 };
 use redoubt_admin::{Result, error};
 
@@ -38,6 +38,10 @@ pub struct Backup {
 }
 
 impl Backup {
+    pub fn bytes(&self) -> u64 {
+        self.summary.bytes()
+    }
+
     /// Whether both backups are of one deployment.
     pub fn is_like(&self, other: &Backup) -> bool {
         self.is_of(&other.table, other.summary.local_host.as_deref())
@@ -51,7 +55,7 @@ impl Backup {
 impl Series {
     /// Makes the folder if it is missing, and clears what an interrupted run has left in it.
     pub fn lock(folder: &Path) -> Result<Series> {
-        fs::create_dir_all(folder).map_err(cannot_write(folder))?;
+        make_folder(folder).map_err(cannot_write(folder))?;
         let lock = File::open(folder).map_err(cannot_write(folder))?;
         match lock.try_lock() {
             Ok(()) => {}

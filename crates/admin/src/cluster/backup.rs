@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::args::Backup;
 use super::check::{self, Demand};
 use super::survey::Survey;
+use crate::transfer::backup::room::Room;
 use crate::transfer::backup::take::{Order, take};
 use crate::transfer::backup::{Entry, TABLE, files_of, share_a_node, table_in};
 use crate::{Admin, Result, error};
@@ -29,8 +30,8 @@ pub(super) fn run(admin: &Admin, args: &Backup) -> Result {
     if admin.stops_here() {
         return Ok(());
     }
-    let order =
-        Order { table: &table, directory, pause: Duration::from_millis(args.pause_ms.into()), name: None };
+    let (room, pause) = (&Room::beside(&deployment, directory), Duration::from_millis(args.pause_ms.into()));
+    let order = Order { table: &table, directory, room, pause, name: None };
     take(admin, order, || survey.refresh().map(|()| table_of(&survey)))?;
     admin.note_backup(&deployment, None);
     out.say(format_args!("Saving cluster configuration to: {}", directory.join(TABLE).display()));

@@ -5,7 +5,7 @@
 //! the nodes show that they are current. All others are set aside as a backup, from which `restore` can still merge them.
 
 use std::collections::BTreeMap;
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 
@@ -15,7 +15,7 @@ use redoubt_wire::slot_set::SlotSet;
 use super::survey::{Node, Survey};
 use crate::link::nodes::ranges_text;
 use crate::link::{Batch, strings};
-use crate::transfer::backup::{Entry, Summary, cannot_write, partial, publish};
+use crate::transfer::backup::{Entry, Summary, cannot_write, create, make_folder, partial, publish};
 use crate::transfer::now_ms;
 use crate::{Admin, Result};
 
@@ -61,7 +61,7 @@ pub(super) fn set_aside(admin: &Admin, survey: &Survey, slots: &SlotSet) -> Resu
     admin.out.confirm("Move these keys out of the cluster, into a backup? (type 'yes' to accept): ")?;
     let directory = PathBuf::from(format!("stray-keys-{}", now_ms()));
     let directory = std::path::absolute(&directory).map_err(cannot_write(&directory))?;
-    fs::create_dir(&directory).map_err(|error| {
+    make_folder(&directory).map_err(|error| {
         format!("{}. Run this in a directory where you may write.", cannot_write(&directory)(error))
     })?;
     let entry =
@@ -134,7 +134,7 @@ impl<'a> Strays<'a> {
                 names.entry(db).or_default().extend(strings(&reply).into_iter().map(<[u8]>::to_vec));
             }
         }
-        let mut file = File::create(path).map_err(cannot_write(path))?;
+        let mut file = create(path).map_err(cannot_write(path))?;
         let mut writer = RdbWriter::new(&WriteOptions { version: RDB_VERSION, ..WriteOptions::default() });
         let options = ReadOptions::with_limits(ValueLimits::with_seed(rand::random()));
         for (db, keys) in batches(&names) {

@@ -11,6 +11,7 @@ use redoubt_admin::deployment::replica::Flaw;
 use redoubt_admin::deployment::{Absence, Deployment};
 use redoubt_admin::options::{Target, no_url};
 use redoubt_admin::terminal::{joined, printable};
+use redoubt_admin::transfer::backup::room::Room;
 use redoubt_admin::transfer::backup::take::{Order, take};
 use redoubt_admin::transfer::backup::{Entry, Summary};
 
@@ -29,7 +30,8 @@ pub struct Arguments {
     /// Each backup gets a folder in this one, named by its time; made if it is missing
     #[arg(value_parser = no_url::<PathBuf>)]
     folder: PathBuf,
-    /// When the new backup is complete, delete all but the N newest that this command has made of the deployment in FOLDER
+    /// When the new backup is complete, delete all but the N newest that this command has made of the deployment in FOLDER.
+    /// Fewer stay if the disk is short of room
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     keep: Option<u32>,
     /// Have `status` object once the last backup is older than this, such as 26h, or `none` [default: as last time]
@@ -58,6 +60,10 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
         return Ok(());
     }
     let series = Series::lock(folder)?;
+    let mut deleted = Vec::new();
+    if args.keep.is_some() {
+        deleted = make_room(ctl, &deployment, &series, folder)?;
+    }
     let (path, summary) = add(ctl, &deployment, &series, "", args.pause_ms)?;
     ctl.note_backup(&deployment, args.max_age_secs);
     ctl.out.record("backup", &path);
@@ -65,7 +71,6 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
     let Some(keep) = args.keep else { return Ok(()) };
     let mut earlier = series::list(folder);
     earlier.retain(|backup| backup.path != path);
-    let mut deleted = Vec::new();
     for old in series::surplus(earlier, &table, keep, summary.keys != Some(0)) {
         ctl.out.say(format_args!(">>> Deleting {}", old.path.display()));
         series.delete(&old)?;
@@ -73,6 +78,24 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
     }
     ctl.out.record("deleted", deleted);
     Ok(())
+}
+
+/// Deletes the oldest backups while one more like the newest would not leave the nodes their room. The newest stays, and
+/// so does the newest with keys. Returns the deleted ones.
+fn make_room(ctl: &Ctl, deployment: &Deployment, series: &Series, folder: &Path) -> Result<Vec<PathBuf>> {
+    let (room, earlier) = (Room::beside(deployment, folder), series::list(folder));
+    // A tenth more allows for growth.
+    let expected_bytes = earlier.first().map_or(0, |newest| newest.bytes() + newest.bytes() / 10);
+    let mut deleted = Vec::new();
+    for old in series::surplus(earlier, &Entry::all_of(deployment), 2, false).into_iter().rev() {
+        if room.has(expected_bytes) {
+            break;
+        }
+        ctl.out.warn(format!("The disk is too small for --keep, so {} goes early.", old.path.display()));
+        series.delete(&old)?;
+        deleted.push(old.path);
+    }
+    Ok(deleted)
 }
 
 /// Takes a backup into `series`. One whose name has a `prefix` is not counted among the regular ones.
@@ -86,11 +109,12 @@ pub fn add(
     let table = Entry::all_of(deployment);
     let pause = Duration::from_millis(if deployment.shards.len() > 1 { pause_ms.into() } else { 0 });
     let (path, summary) = series.add(prefix, |directory: &Path, name| {
-        let order = Order { table: &table, directory, pause, name: Some(name) };
+        let room = &Room::beside(deployment, directory);
+        let order = Order { table: &table, directory, room, pause, name: Some(name) };
         take(ctl, order, || ctl.survey().map(|now| Entry::all_of(&now)))
     })?;
     let keys = summary.keys.map_or(String::new(), |keys| format!("{keys} keys, "));
-    let bytes = size(summary.files.values().map(|seal| seal.bytes).sum());
+    let bytes = size(summary.bytes());
     ctl.out.say(format_args!("[OK] The backup is written and checked: {} ({keys}{bytes})", path.display()));
     Ok((path, summary))
 }

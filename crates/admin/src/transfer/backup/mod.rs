@@ -7,14 +7,16 @@
 //! ```
 //!
 //! The first two are the files of `redis-cli --cluster backup`. Its backups, and those of Redoubt's first release, have
-//! no `backup.json`. `nodes.json` is written last, so a folder without it is no backup.
+//! no `backup.json`. `nodes.json` is written last, so a folder without it is no backup. Only their owner can read the files.
 
+pub mod room;
 pub mod take;
 
-use std::collections::BTreeMap;
-use std::fs::{self, File};
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{self, DirBuilder, File};
 use std::io::{self, ErrorKind, Write};
 use std::net::IpAddr;
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -201,6 +203,11 @@ impl Summary {
         }
     }
 
+    /// The size of all files.
+    pub fn bytes(&self) -> u64 {
+        self.files.values().map(|seal| seal.bytes).sum()
+    }
+
     /// Fails unless all files are as they were written.
     pub fn verify(&self, directory: &Path) -> Result {
         for (name, seal) in &self.files {
@@ -234,7 +241,7 @@ pub fn assemble<'a>(
     let (address, mut table, mut keys) = (Address { host: "archive".into(), port: 0 }, Vec::new(), 0);
     for (at, slots) in shards.enumerate() {
         let entry = Entry::new(format!("shard{at}"), &address, None, slots);
-        let mut file = File::create(partial(&entry.file(directory))).map_err(cannot_write(directory))?;
+        let mut file = create(&partial(&entry.file(directory))).map_err(cannot_write(directory))?;
         keys += write(at, &mut file)?;
         file.sync_all().map_err(cannot_write(directory))?;
         table.push(entry);
@@ -244,8 +251,38 @@ pub fn assemble<'a>(
     Ok(keys)
 }
 
-/// Gives the files their final names, and describes them in `summary`. An earlier backup's node table is deleted first,
-/// so that it never describes a mix of old and new snapshots.
+/// Gives the files of an earlier backup in `directory` a folder of their own, since the new ones of `table` would replace
+/// them. Returns that folder. The earlier backup is whole in one of the two places at every moment.
+pub(crate) fn keep_earlier(directory: &Path, table: &[Entry]) -> io::Result<Option<PathBuf>> {
+    let mut files = BTreeSet::from([directory.join(TABLE), directory.join(SUMMARY)]);
+    files.extend(files_of(table, directory));
+    files.extend(files_of(&table_in(directory).unwrap_or_default(), directory));
+    files.retain(|file| file.exists());
+    if files.is_empty() {
+        return Ok(None);
+    }
+    let folder = directory.join(format!("replaced-{}", super::now_ms()));
+    make_folder(&folder)?;
+    for file in &files {
+        let kept = folder.join(file.file_name().unwrap_or_default());
+        // Some file systems have no hard links.
+        if fs::hard_link(file, &kept).is_err() {
+            fs::copy(file, &kept)?;
+            File::open(&kept)?.sync_all()?;
+        }
+    }
+    File::open(&folder)?.sync_all()?;
+    File::open(directory)?.sync_all()?;
+    // A folder without the table is no backup, so that goes first.
+    if files.remove(&directory.join(TABLE)) {
+        fs::remove_file(directory.join(TABLE))?;
+        File::open(directory)?.sync_all()?;
+    }
+    files.iter().try_for_each(fs::remove_file)?;
+    Ok(Some(folder))
+}
+
+/// Gives the files their final names, and describes them in `summary`. The directory must hold no other backup.
 pub(crate) fn publish(directory: &Path, table: &[Entry], summary: &mut Summary) -> io::Result<()> {
     let (table_path, summary_path) = (directory.join(TABLE), directory.join(SUMMARY));
     let mut files = files_of(table, directory);
@@ -261,10 +298,6 @@ pub(crate) fn publish(directory: &Path, table: &[Entry], summary: &mut Summary) 
     write_json(&partial(&summary_path), summary)?;
     files.push(summary_path);
     let folder = File::open(directory)?;
-    if table_path.exists() {
-        fs::remove_file(&table_path)?;
-        folder.sync_all()?;
-    }
     files.iter().try_for_each(|file| fs::rename(partial(file), file))?;
     folder.sync_all()?;
     fs::rename(partial(&table_path), table_path)?;
@@ -279,6 +312,19 @@ pub(crate) fn files_of(table: &[Entry], directory: &Path) -> Vec<PathBuf> {
 /// The name of a file while it is written.
 pub(crate) fn partial(file: &Path) -> PathBuf {
     file.with_extension("partial")
+}
+
+/// Makes a folder for backups and its parents, unless they exist.
+pub fn make_folder(path: &Path) -> io::Result<()> {
+    DirBuilder::new().recursive(true).mode(0o700).create(path)
+}
+
+/// Begins a file of a backup. One that a killed run has left goes first, since it may have another mode.
+pub(crate) fn create(path: &Path) -> io::Result<File> {
+    if path.exists() {
+        fs::remove_file(path)?;
+    }
+    File::options().write(true).create_new(true).mode(0o600).open(path)
 }
 
 /// Words an error of writing to `path`.
@@ -296,7 +342,7 @@ fn read_json<T: DeserializeOwned>(path: &Path) -> io::Result<T> {
 }
 
 fn write_json(path: &Path, value: &impl Serialize) -> io::Result<()> {
-    let mut file = File::create(path)?;
+    let mut file = create(path)?;
     file.write_all(&serde_json::to_vec_pretty(value)?)?;
     file.sync_all()
 }

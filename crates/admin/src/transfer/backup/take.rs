@@ -13,7 +13,8 @@ use indicatif::ProgressBar;
 use redoubt_persist::rdb::SYNC_EVERY_BYTES;
 use redoubt_persist::rdb::{Checksum, outline};
 
-use super::{Entry, Summary, cannot_write, files_of, partial, publish};
+use super::room::Room;
+use super::{Entry, Summary, cannot_write, create, files_of, keep_earlier, make_folder, partial, publish};
 use crate::interrupt::Careful;
 use crate::link::sync::{self, no_snapshot, place_of_snapshot, read_line, want_snapshot};
 use crate::link::{Batch, Link};
@@ -31,6 +32,8 @@ pub struct Order<'a> {
     pub table: &'a [Entry],
     /// Where the files go. It is made if it is missing.
     pub directory: &'a Path,
+    /// The space that has to stay free there.
+    pub room: &'a Room,
     /// The longest time for which writes wait. With zero, each snapshot is of its own moment.
     pub pause: Duration,
     /// The value of [`Summary::name`].
@@ -49,9 +52,10 @@ pub fn take(
     order: Order<'_>,
     table_now: impl FnOnce() -> Result<Vec<Entry>>,
 ) -> Result<Summary> {
-    let Order { table, directory, pause, name } = order;
+    let Order { table, directory, room, pause, name } = order;
     let files = files_of(table, directory);
-    fs::create_dir_all(directory).map_err(cannot_write(directory))?;
+    room.demand()?;
+    make_folder(directory).map_err(cannot_write(directory))?;
     let masters = table.iter().filter(|entry| entry.is_master()).map(|entry| admin.connect(&entry.address()));
     let masters = masters.collect::<Result<Vec<_>>>()?;
     await_idle(admin, &masters)?;
@@ -60,9 +64,15 @@ pub fn take(
     if !have_same_masters(table, &table_now()?) {
         return Err("Slots or roles changed while the snapshots began. Run this again when the reshard or failover is over.".into());
     }
-    let keys = download_all(admin, masters, &files)
+    let keys = download_all(admin, masters, &files, room)
         .and_then(|()| check_all(admin, &files))
         .inspect_err(|_| files.iter().for_each(|file| drop(fs::remove_file(partial(file)))))?;
+    if let Some(folder) = keep_earlier(directory, table).map_err(cannot_write(directory))? {
+        admin
+            .out
+            .say(format_args!("*** The earlier backup is now in {}, until you delete it.", folder.display()));
+        admin.out.record("replaced", folder);
+    }
     let mut summary = Summary { keys, name, ..Summary::default() };
     publish(directory, table, &mut summary).map_err(cannot_write(directory))?;
     Ok(summary)
@@ -149,7 +159,7 @@ fn cut(masters: &[Master], timeout: Duration) -> Result<bool> {
 }
 
 /// Downloads all snapshots in parallel, because a master drops a reader that keeps it waiting.
-fn download_all(admin: &Admin, masters: Vec<Master>, files: &[PathBuf]) -> Result {
+fn download_all(admin: &Admin, masters: Vec<Master>, files: &[PathBuf], room: &Room) -> Result {
     for master in &masters {
         admin.out.say(format_args!(">>> Node {} -> Saving RDB...", master.snapshot.address));
     }
@@ -158,14 +168,14 @@ fn download_all(admin: &Admin, masters: Vec<Master>, files: &[PathBuf]) -> Resul
         let threads: Vec<_> = masters
             .into_iter()
             .zip(files)
-            .map(|(master, file)| scope.spawn(move || download(&master.snapshot, &partial(file), bar)))
+            .map(|(master, file)| scope.spawn(move || download(&master.snapshot, &partial(file), room, bar)))
             .collect();
         threads.into_iter().try_for_each(joined_thread)
     })
 }
 
-fn download(link: &Link, path: &Path, bar: &ProgressBar) -> Result {
-    let mut file = File::create(path).map_err(cannot_write(path))?;
+fn download(link: &Link, path: &Path, room: &Room, bar: &ProgressBar) -> Result {
+    let mut file = create(path).map_err(cannot_write(path))?;
     let mut unsynced = 0;
     let write = |chunk: &[u8]| {
         bar.inc(chunk.len() as u64);
@@ -176,6 +186,7 @@ fn download(link: &Link, path: &Path, bar: &ProgressBar) -> Result {
         if unsynced >= SYNC_EVERY_BYTES {
             unsynced = 0;
             file.sync_data().map_err(cannot_write(path))?;
+            room.demand()?;
         }
         Ok(())
     };

@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::io::Write;
 use std::ops::Range;
-use std::os::unix::fs::MetadataExt;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
@@ -16,6 +15,7 @@ use redoubt_admin::link::info::Health;
 use redoubt_admin::link::{Address, Link, fields};
 use redoubt_admin::pauses::Pauses;
 use redoubt_admin::terminal::printable;
+use redoubt_admin::transfer::backup::room::share_a_disk;
 use redoubt_admin::transfer::now_ms;
 use redoubt_admin::transfer::spool::{Extent, Spool};
 use redoubt_admin::{Error, Result};
@@ -225,8 +225,10 @@ impl Post {
         let mut pauses = RETRIES;
         loop {
             let watched = self.connect().and_then(|link| {
-                let (is_on_our_disk, apart) =
-                    (is_on_our_disk(&setting(&link, "dir")?), setting(&link, "start-apart")?);
+                let (is_on_our_disk, apart) = (
+                    share_a_disk(setting(&link, "dir")?.as_ref(), &std::env::temp_dir()),
+                    setting(&link, "start-apart")?,
+                );
                 while self.exchange(&link, is_on_our_disk, &apart).map(|()| self.pause(REPORT_PERIOD))? {
                     pauses = RETRIES;
                 }
@@ -283,13 +285,6 @@ impl Post {
 /// The value of a directive, which is empty if the node lacks it.
 fn setting(link: &Link, name: &str) -> Result<String> {
     Ok(fields(&link.call(format!("CONFIG GET {name}"))?).remove(name).unwrap_or_default())
-}
-
-/// Whether this machine has a node's folder on the disk of the spools.
-fn is_on_our_disk(folder: &str) -> bool {
-    let [theirs, ours] =
-        [folder.into(), std::env::temp_dir()].map(|path| path.metadata().map(|it| it.dev()).ok());
-    theirs == ours
 }
 
 #[cfg(test)]

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use redoubt_admin::link::sync::{download, follow, no_snapshot, place_of_snapshot, read_line};
 use redoubt_admin::link::{Batch, Link};
+use redoubt_admin::transfer::backup::room::free_bytes;
 use redoubt_admin::transfer::spool::Spool;
 use redoubt_admin::{Error, Result, error};
 use redoubt_archive::name::{Base, History, Name, Point};
@@ -153,9 +154,7 @@ fn append(post: &Post, spool: &Spool, bytes: &[u8], held: u64, limit: u64) -> Re
     if held > SMALL_SPOOL_BYTES {
         let (folder, needed) =
             (std::env::temp_dir(), post.shared.reserves.lock().values().sum::<u64>() + SPARE_BYTES);
-        let free =
-            nix::sys::statvfs::statvfs(&folder).map_or(0, |it| it.blocks_available() * it.fragment_size());
-        if free < needed {
+        if free_bytes(&folder).unwrap_or(0) < needed {
             return Err(error!(
                 "The archiver leaves the last {} in {} to the nodes. Make room there, or set TMPDIR for redoubt-archive.",
                 size(needed),
