@@ -231,17 +231,18 @@ mod with_redis_tools {
     }
 
     #[tokio::test]
-    async fn the_plan_for_the_file_of_one_node_names_the_shards_that_it_would_empty() {
+    async fn the_file_of_one_node_empties_other_shards_only_if_that_is_allowed() {
         let cluster = Cluster::start(&calm(2, 0), crate::scratch()).await.unwrap();
         let (reader, saved, other) =
             (Reader::new(cluster.scratch().path()), &cluster.nodes[0], &cluster.nodes[1]);
         count_up(&cluster, 1).await;
         reader.runs(saved, &blocks("A single snapshot")[0].1.join("\n")).await;
         let restore = "redoubtctl restore 10.0.0.1:6379 /backups/monday.rdb";
-        reader
-            .runs(saved, &format!("{restore} --dry-run"))
-            .await
-            .has(&[&format!("Leave {} EMPTY", other.addr()), "--slots"]);
+        reader.runs(saved, &format!("! {restore} --yes && {restore} --allow-loss --dry-run")).await.has(&[
+            &format!("Leave {} EMPTY", other.addr()),
+            &format!("no key for {}", other.addr()),
+            "--slots",
+        ]);
         count_up(&cluster, 2).await;
         let before = other.ask::<u64>(&["DBSIZE"]).await.unwrap();
         for advice in ["--merge", "--slots 0-8191"] {

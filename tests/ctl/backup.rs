@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use redoubt_lab::bench::peers;
 use redoubt_lab::client::{self, LONG_TIMEOUT};
@@ -170,8 +172,11 @@ async fn from_each_mode_into_each(lines: &[&str]) {
         .await
         .ends(1, &["databases 0, 3", "Nothing was changed."]);
     assert_eq!(data_of_all(&cluster.nodes).await, before);
-    verb("restore", &cluster.nodes[0], &backup, "--yes --database 3").await.ends(0, &["Restored 1 keys"]);
-    assert!(data_of_all(&cluster.nodes).await.0.into_keys().eq([(0, "list".to_owned())]));
+    write(&cluster.nodes, "DEL list").await;
+    verb("restore", &cluster.nodes[0], &backup, "--yes --database 3")
+        .await
+        .ends(0, &["into database 0", "Restored 1 keys"]);
+    assert_eq!(data_of_all(&cluster.nodes).await, before);
     until_copied(&watched.nodes).await;
     let before = data_of_all(&watched.nodes).await;
     write(&watched.nodes, "SWAPDB 0 5").await;
@@ -392,4 +397,81 @@ async fn with_peers_and_with_redis_server_idempotent_producers_are_restored_wher
         verb("restore", &target, &backup, "--yes").await.ends(0, &[]);
         assert_eq!(target.ask::<String>(&add).await.unwrap(), entry, "{name}");
     }
+}
+
+#[tokio::test]
+async fn a_restore_of_one_database_leaves_the_others() {
+    let scratch = scratch();
+    let server = [alone(&scratch, "node", &node(), &[]).await];
+    for line in ["SET two 2", "MOVE two 2", "SET zero old"] {
+        write(&server, line).await;
+    }
+    let backup = back_up(&server[0], &scratch.path().join("backups")).await;
+    write(&server, "SET zero new").await;
+    let before = data_of_all(&server).await;
+    for option in ["--db", "--database"] {
+        write(&server, "SWAPDB 2 3").await;
+        verb("restore", &server[0], &backup, &format!("--yes {option} 2"))
+            .await
+            .ends(0, &["Restored 1 keys"]);
+        let mut after = data_of_all(&server).await;
+        assert!(after.0.remove(&(3, "two".into())).is_some());
+        assert_eq!(after, before);
+    }
+}
+
+#[tokio::test]
+async fn a_second_backup_of_a_cluster_keeps_the_first_and_only_their_owner_reads_them() {
+    let (cluster, address, of_series) = crate::unfinished::backed_up_cluster().await;
+    let folder = cluster.scratch().path().join("nightly");
+    let line = ["cluster", "backup", &address, folder.to_str().unwrap(), "--json"];
+    assert!(ctl(line).await.ends(0, &[]).json()["replaced"].is_null());
+    for node in &cluster.nodes {
+        node.ask::<()>(&["FLUSHALL"]).await.unwrap();
+    }
+    let first = PathBuf::from(ctl(line).await.ends(0, &[]).json()["replaced"].as_str().unwrap());
+    verb("restore", &cluster.nodes[0], &folder, "--yes").await.ends(1, &["There are no keys"]);
+    verb("restore", &cluster.nodes[0], &first, "--yes").await.ends(0, &["Restored 2 keys"]);
+    for folder in [folder, first, of_series.into()] {
+        for path in fs::read_dir(&folder).unwrap().map(|entry| entry.unwrap().path()).chain([folder]) {
+            assert_eq!(path.metadata().unwrap().permissions().mode() & 0o077, 0, "{}", path.display());
+        }
+    }
+}
+
+#[test]
+fn with_netns_backups_leave_a_node_its_room() {
+    redoubt_lab::netns::isolated("backup::with_netns_backups_leave_a_node_its_room", || {
+        let run = |line: &str| assert!(Command::new("sh").args(["-ec", line]).status().unwrap().success());
+        let scratch = scratch();
+        let disk = scratch.subdir("disk").unwrap();
+        run(&format!("ip link set lo up; mount -t tmpfs -o size=400m disk '{}'", disk.display()));
+        let resize = |bytes: u64| run(&format!("mount -o remount,size={bytes} '{}'", disk.display()));
+        tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
+            let server =
+                alone(&scratch, "node", &node(), &[&format!("dir {}", disk.display()), "rdbcompression no"])
+                    .await;
+            server.ask::<()>(&["DEBUG", "POPULATE", "100", "key", "100000"]).await.unwrap();
+            let (folder, mut taken) = (disk.join("backups"), Vec::new());
+            for _ in 0..3 {
+                taken.push(back_up(&server, &folder).await);
+            }
+            let used: u64 = server.info("memory").await.unwrap()["used_memory"].parse().unwrap();
+            let room = 3 * used + (128 << 20);
+
+            // Three and a half backups fit beside the node's room.
+            resize(room + 35_000_000);
+            verb("backup", &server, &folder, "").await.ends(1, &["nodes need"]);
+            assert_eq!(fs::read_dir(&folder).unwrap().count(), 3);
+            verb("backup", &server, &folder, "--keep 7").await.ends(0, &["goes early"]);
+            assert!(!taken[0].exists() && taken[2].exists());
+
+            // The newest backup stays, even if no other fits beside it.
+            resize(room);
+            let newest = fs::read_dir(&folder).unwrap().map(|entry| entry.unwrap().path()).max().unwrap();
+            verb("backup", &server, &folder, "--keep 7").await.ends(1, &["nodes need"]);
+            assert!(newest.join("backup.json").exists());
+        });
+        run(&format!("umount -l '{}'", disk.display()));
+    });
 }

@@ -65,15 +65,20 @@ async fn every_kind_of_restore_is_advised_again_with_its_own_options() {
     };
     let first = cluster.nodes.iter().map(Server::addr).min().unwrap().to_string();
     for words in [
-        &["restore", &backup, "--database=0"][..],
+        &["restore", &backup][..],
+        &["restore", &backup, "--db=0"],
         &["restore", &backup, "--merge"],
         &["cluster", "restore", &first, &backup, "--cluster-replace"],
     ] {
-        allow("resetkeys ~redoubtctl*").await;
+        // A restore of chosen keys first asks whether it may unlink `key`.
+        allow("resetkeys ~redoubtctl* ~key +unlink").await;
         at_cluster(words).await.ends(1, &["NOPERM"]);
         // The mark of the restore counts also if that of a move cannot be read.
         allow("allkeys -hget").await;
         allow(if words[0] == "cluster" { "-del +unlink" } else { "+del -unlink" }).await;
+        if words.contains(&"--db=0") {
+            allow("+unlink").await;
+        }
         assert_eq!(
             at_cluster(&["status", "--json"]).await.json()["first"]["acts"][0]["words"],
             serde_json::json!(words)

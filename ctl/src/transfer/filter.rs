@@ -21,7 +21,7 @@ pub struct Filter {
     #[arg(long = "except", value_name = "PATTERN")]
     pub exceptions: Vec<OsString>,
     /// Only these databases [default: all]
-    #[arg(long = "db", value_name = "N,…", value_delimiter = ',')]
+    #[arg(long = "db", alias = "database", value_name = "N,…", value_delimiter = ',')]
     pub databases: Vec<u32>,
 }
 

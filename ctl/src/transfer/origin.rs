@@ -28,6 +28,8 @@ pub struct Origin {
     pub manifest: Option<PathBuf>,
     /// The source in words, such as `the snapshot /backups/dump.rdb`.
     pub name: String,
+    /// The source is a node's snapshot or append-only file, which does not say whether other shards have further keys.
+    pub is_of_one_node: bool,
 }
 
 impl Origin {
@@ -51,7 +53,7 @@ impl Origin {
             if source.has_commands() {
                 source = Source::of_open_snapshots(&path, vec![replay::into_snapshot(ctl, &path)?])?;
             }
-            return Ok(Origin { source, path, manifest: None, name });
+            return Ok(Origin { source, path, manifest: None, name, is_of_one_node: true });
         }
         if path.join(redoubt_archive::store::MARKER).is_file() {
             return Err(error!(
@@ -117,7 +119,7 @@ impl Origin {
         let name = format!("the archive {archive} {}", moment.name());
         let mut source = Source::of_open_snapshots(&settings.file, files)?;
         source.choice = choice;
-        Ok(Origin { source, path: settings.file, manifest: None, name })
+        Ok(Origin { source, path: settings.file, manifest: None, name, is_of_one_node: false })
     }
 
     fn of_backup(ctl: &Ctl, path: PathBuf) -> Result<Origin> {
@@ -131,7 +133,7 @@ impl Origin {
         let time = Summary::read(&path)?.and_then(|summary| DateTime::from_timestamp(summary.time as i64, 0));
         let name =
             format!("the backup {}{}", path.display(), time.map_or(String::new(), |at| format!(" of {at}")));
-        Ok(Origin { source, path, manifest: None, name })
+        Ok(Origin { source, path, manifest: None, name, is_of_one_node: false })
     }
 
     fn of_append_only_file(ctl: &Ctl, file: PathBuf) -> Result<Origin> {
@@ -140,7 +142,7 @@ impl Origin {
         let name = format!("the append-only file {}", file.display());
         let folder = file.parent().filter(|_| replay::is_manifest(&file)).map(Path::to_owned);
         let manifest = folder.is_some().then(|| file.clone());
-        Ok(Origin { source, path: folder.unwrap_or(file), manifest, name })
+        Ok(Origin { source, path: folder.unwrap_or(file), manifest, name, is_of_one_node: true })
     }
 
     /// Fails if a node writes to the source. Emptying that node would destroy the source before it is restored.

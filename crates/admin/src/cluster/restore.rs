@@ -42,7 +42,7 @@ pub(super) fn run(admin: &Admin, args: &Restore) -> Result {
         empties: false,
         checks_memory: false,
         trial_key: TRIAL_KEY,
-        fewer_databases: "`redoubtctl restore --database` takes one",
+        fewer_databases: "`redoubtctl restore --db` takes one",
     };
     demand_none(fit.obstacles(&deployment, |address| admin.connect(address))?)?;
     out.say(format_args!("*** Restoring {total} keys and {} function libraries", libraries.len()));

@@ -125,6 +125,11 @@ impl Contents {
         !self.foreign.is_empty()
     }
 
+    /// The slots that have keys.
+    pub fn slots(&self) -> SlotSet {
+        self.shares.keys().copied().collect()
+    }
+
     /// The keys of these slots.
     pub fn share_of(&self, slots: &SlotSet) -> Share {
         let shares = self.shares.iter().filter(|(slot, _)| slots.contains(**slot));

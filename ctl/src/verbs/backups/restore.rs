@@ -55,15 +55,15 @@ pub struct Arguments {
     /// Only add the keys and function libraries that the deployment lacks, and replace nothing
     #[arg(long)]
     merge: bool,
-    /// Read only this database of the source. Without --merge or a filter, ALL data are still replaced; --db keeps the other databases. In a cluster the keys go into database 0
-    #[arg(long, value_name = "N", conflicts_with = "databases")]
-    database: Option<u32>,
     /// Where to put the backup of what is replaced [default: beside the source; for an archive, the current folder]
     #[arg(long, value_name = "FOLDER", conflicts_with_all = ["merge", "no_backup"])]
     backup_to: Option<PathBuf>,
     /// Take no backup of what is replaced
     #[arg(long, conflicts_with = "merge")]
     no_backup: bool,
+    /// Replace all data with one node's file, although that seems to hold only one shard of a cluster
+    #[arg(long, conflicts_with = "merge")]
+    allow_loss: bool,
     /// Go on although the data may not fit into memory
     #[arg(long)]
     skip_memory_check: bool,
@@ -176,17 +176,7 @@ fn examine(ctl: &Ctl, deployment: &Deployment, args: &Arguments) -> Result<(Orig
             "{missing} of {SLOT_COUNT} slots are missing in {name}. --merge adds what it has."
         ));
     }
-    if deployment.shards.len() > 1
-        && args.empties()
-        && origin.path.extension().is_some_and(|it| it == "aside")
-    {
-        return Err(error!(
-            "{} has only the slots of one shard, and the others would be emptied. --merge adds what it has.",
-            origin.path.display()
-        ));
-    }
-    origin.source.database =
-        args.database.map(|db| (db, if deployment.mode == Mode::Cluster { 0 } else { db }));
+    origin.source.database = renumbering(deployment, args);
     if args.chooses_keys() {
         let (filter, of_origin) = (args.filter.clone(), origin.source.choice.take());
         origin.source.choice = Some(Box::new(move |key| {
@@ -245,20 +235,22 @@ fn examine(ctl: &Ctl, deployment: &Deployment, args: &Arguments) -> Result<(Orig
             origin.name
         ));
     }
-    if contents.keys() == 0 && (contents.libraries.is_empty() || args.database.is_some()) {
-        let place = args.database.map_or(String::new(), |db| format!("database {db} of "));
+    if contents.keys() == 0 && contents.libraries.is_empty() {
         return Err(error!(
-            "There are no keys in {place}{}. Name an {}, or empty a deployment with FLUSHALL.",
+            "There are no keys in {}. Name an {}, or empty a deployment with FLUSHALL.",
             origin.name,
             if args.source.is_some() { "older backup" } else { "earlier moment" }
         ));
+    }
+    if args.empties() && origin.is_of_one_node && !args.allow_loss {
+        demand_all_shards(deployment, &origin, &contents)?;
     }
     let fit = Fit {
         contents: &[&contents],
         empties: args.empties(),
         checks_memory: !args.skip_memory_check,
         trial_key: TRIAL_KEY,
-        fewer_databases: "--database restores one of them",
+        fewer_databases: "--db restores one of them",
     };
     let mut obstacles = fit.obstacles(deployment, |address| ctl.connect(address))?;
     for master in serving(deployment) {
@@ -266,6 +258,33 @@ fn examine(ctl: &Ctl, deployment: &Deployment, args: &Arguments) -> Result<(Orig
     }
     demand_none(obstacles)?;
     Ok((origin, contents, packer))
+}
+
+/// The one chosen database and the number that it gets, if the target is a cluster that has only database 0.
+fn renumbering(deployment: &Deployment, args: &Arguments) -> Option<(u32, u32)> {
+    let has_more = deployment.masters().any(|master| master.number("cluster-databases") > 1);
+    match args.filter.databases[..] {
+        [db] if db > 0 && deployment.mode == Mode::Cluster && !has_more => Some((db, 0)),
+        _ => None,
+    }
+}
+
+/// Fails if one node's file seems to be a single shard's, and so would take the keys of the other shards away.
+fn demand_all_shards(deployment: &Deployment, origin: &Origin, contents: &Contents) -> Result {
+    let sign = if let Some(masters) = emptied_shards(deployment, contents) {
+        format!("it has no key for {masters}")
+    } else if let Some((first, last)) = slots::unlikely_gap(&contents.slots())
+        && holds_data(deployment)
+    {
+        format!("it has no key in the slots {first}-{last}")
+    } else {
+        return Ok(());
+    };
+    Err(error!(
+        "The keys of other shards would be deleted: {} seems to hold only one shard, since {sign}. Pass --slots with that \
+         shard's slots, or --merge. To replace all data with it, pass --allow-loss.",
+        origin.name
+    ))
 }
 
 /// Fails unless every master serves, and all nodes agree on the slots.
@@ -314,6 +333,9 @@ fn plan(
     if let Some(folder) = backups.filter(|_| holds_data(deployment)) {
         steps.push(format!("Back up the present data into {}.", folder.display()));
     }
+    if let Some((db, into)) = origin.source.database {
+        steps.push(format!("Put the keys of database {db} into database {into}, the cluster's only one."));
+    }
     if args.merge {
         steps.push(format!("Of the {what} in {}, write those that are missing on {masters}.", origin.name));
     } else if args.chooses_keys() {
@@ -328,22 +350,22 @@ fn plan(
     } else {
         steps.push(format!("DELETE all {held} keys, in all databases, and all functions on {masters}."));
         steps.push(format!("Write the {what} of {}.", origin.name));
-        steps.extend(emptied_shards(deployment, contents));
+        if let Some(masters) = emptied_shards(deployment, contents) {
+            steps.push(format!("Leave {masters} EMPTY, since the source has no key of their slots."));
+        }
     }
     steps.push("Wait until the replicas have them.".into());
     steps
 }
 
-/// The step of a plan that names the shards whose keys nothing replaces. One node's file does not say that it holds only one shard.
+/// Names the masters of the shards whose keys nothing replaces.
 fn emptied_shards(deployment: &Deployment, contents: &Contents) -> Option<String> {
     let gets_nothing = |master: &&Node| contents.share_of(&deployment.shards[master.shard].slots).keys == 0;
     let emptied = Vec::from_iter(serving(deployment).filter(|master| master.keys() > 0).filter(gets_nothing));
-    (deployment.shards.len() > 1 && !emptied.is_empty()).then(|| {
-        format!(
-            "Leave {} EMPTY, since the source has no key of their slots. For the file of one shard, pass --merge or --slots instead.",
-            printable(&joined(emptied.iter().map(|master| &master.member), ", "))
-        )
-    })
+    if deployment.shards.len() == 1 || emptied.is_empty() {
+        return None;
+    }
+    Some(printable(&joined(emptied.iter().map(|master| &master.member), ", ")))
 }
 
 /// The masters that own slots.
@@ -385,9 +407,7 @@ fn replace(
     let sender = Sender::new(ctl, deployment, packer, if args.merge { Existing::Kept } else { replaced })?;
     let keeper = deployment.owner_of(marks::RESTORE).filter(|_| args.empties());
     let keeper = masters.iter().find(|(master, _)| keeper.is_some_and(|keeper| keeper.shard == master.shard));
-    let database = args.database.map(|db| format!("--database={db}"));
-    let mut restore =
-        marks::Restore::new(&origin.path, [args.merge.then_some("--merge"), database.as_deref()]);
+    let mut restore = marks::Restore::new(&origin.path, [args.merge.then_some("--merge")]);
     restore.options.extend([args.moment.words(), args.choices()].concat());
     match args.empties() {
         false => {
