@@ -273,6 +273,12 @@ async fn import_can_be_repeated_and_overwrites_only_when_told_to() {
             .has(&["Importing 500 keys", "Migrating n7 to"]);
     }
     count_up(&cluster, 2).await;
+    Verbs
+        .answering(&cluster, &format!("{line} --cluster-replace"), "no\n")
+        .await
+        .fails(&["Delete the keys from"]);
+    assert_eq!(source.ask::<u64>(&["DBSIZE"]).await.unwrap(), 500);
+    let line = format!("{line} --cluster-yes");
     Verbs.run(&cluster, &line).await.fails(&["having different values", "--cluster-replace"]);
 
     Verbs.run(&cluster, "call @0 config set requirepass secret").await.has(&[]);
@@ -316,7 +322,7 @@ async fn functions_reach_every_master_that_gets_keys_and_conflicts_stop_a_verb_b
     Verbs.run(&cluster, &format!("{line} --cluster-replace --dry-run")).await.has(&announcement);
     assert_eq!((calls(first, "two").await, source.ask::<u8>(&["DBSIZE"]).await.unwrap()), (None, 1));
     Verbs
-        .run(&cluster, &format!("{line} --cluster-replace"))
+        .answering(&cluster, &format!("{line} --cluster-replace"), "yes\n")
         .await
         .has(&announcement)
         .has(&["now holds 0 keys"]);

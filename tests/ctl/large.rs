@@ -151,7 +151,7 @@ async fn a_cluster_restores_and_imports_in_pieces_and_replaces_only_when_told_to
     verb(&format!("{import} --cluster-copy --cluster-replace")).await.ends(0, &[]);
     assert_equal(&source, target, " --expiry-slack 5m").await;
     tell(target, "DEL stream; DEL hash; DEL set").await;
-    verb(&import).await.ends(0, &["now holds 0 keys"]);
+    verb(&format!("{import} --yes")).await.ends(0, &["now holds 0 keys"]);
     assert_eq!(target.ask::<usize>(&["DBSIZE"]).await.unwrap(), KEYS.len() + 1);
     assert_sent_in_pieces(target).await;
 }

@@ -76,6 +76,9 @@ pub(super) fn run(admin: &Admin, args: &Import) -> Result {
     if admin.stops_here() {
         return Ok(());
     }
+    if !args.copy && total > 0 {
+        out.confirm(&format!("Delete the keys from {} as they move? (type 'yes' to accept): ", args.from))?;
+    }
     admin.until_up(&survey)?;
     functions.iter().try_for_each(|functions| functions.carry_out(admin))?;
     let bar = out.progress(total, "keys");
