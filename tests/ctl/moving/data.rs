@@ -242,7 +242,8 @@ async fn a_flush_empties_only_the_keys_that_one_shard_has_brought() {
     let moving = Moving::following(&source.nodes[0], &target[0], options).await;
     send(&source.nodes[0], "SET {b}2 1; FLUSHALL; SET {b}3 1").await;
     move_to(&source.nodes[0], &target[0], "").await.ends(1, &["has the options '--db 0 --except c"]);
-    let ended = move_to(&source.nodes[0], &target[0], &format!("{options} --cut-over")).await;
+    let ended =
+        move_to(&source.nodes[0], &target[0], &format!("{options} --cut-over --keep-source-writable")).await;
     ended.ends(0, &[SWITCH, "holds its writes until"]);
     moving.fails("Another run").await;
     let keys: Vec<_> = data(&target).await.into_keys().map(|(db, key)| format!("{db}:{key}")).collect();

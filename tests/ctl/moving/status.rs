@@ -86,3 +86,34 @@ async fn a_dead_follower_is_told_from_a_working_one_and_a_fence_is_no_outage() {
     send(&source, "INCR round").await;
     assert_eq!(finding(&source, "moved-away").await, None);
 }
+
+#[tokio::test]
+async fn a_source_refuses_writes_after_its_restart_unless_it_serves_other_keys() {
+    for (options, refuses) in [
+        ("", true),
+        ("--except other", true),
+        ("--db 0", true),
+        ("--except other --keep-source-writable", false),
+        ("--match key", false),
+    ] {
+        let scratch = scratch();
+        let (mut source, target) = pair(&scratch).await;
+        send(&source, "SET key 1; SET other 1").await;
+        let ended = move_to(&source, &target[0], &format!("--cut-over --json {options}")).await;
+        ended.ends(0, &[if refuses { "now refuses them" } else { "cannot be made to refuse" }]);
+        assert_eq!(ended.json()["refusal_outlasts_restart"], refuses);
+        source.kill().unwrap();
+        source.restart().await.unwrap();
+        assert_eq!(source.ask::<()>(&["SET", "key", "2"]).await.is_err(), refuses, "{options}");
+    }
+}
+
+#[tokio::test]
+async fn the_cut_over_says_so_if_the_source_cannot_save_its_refusal() {
+    let scratch = scratch();
+    let (source, target) = pair(&scratch).await;
+    send(&source, "SET key 1; ACL SETUSER default -config|rewrite").await;
+    let ended = move_to(&source, &target[0], "--cut-over --json").await;
+    assert_eq!(ended.ends(0, &["cannot outlast a restart"]).json()["refusal_outlasts_restart"], false);
+    assert!(source.ask::<()>(&["SET", "key", "2"]).await.is_err());
+}

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use redoubt_admin::deployment::Mode;
 use redoubt_admin::link::info::Database;
-use redoubt_admin::link::{Link, items, strings, text};
+use redoubt_admin::link::{Address, Link, items, strings, text};
 use redoubt_admin::terminal::joined;
 use redoubt_admin::transfer::spool::{Command, Cursor, Spool};
 use redoubt_admin::transfer::target::Job;
@@ -212,7 +212,7 @@ impl Follower<'_> {
             self.writer.commit()?;
         }
         self.written_keys = Some((Vec::new(), left.clone()));
-        let nodes = self.source_nodes()?;
+        let (nodes, absent) = self.source_nodes()?;
         self.follow_closely(Some(ATTEMPTS))?;
         self.watch()?;
 
@@ -231,6 +231,8 @@ impl Follower<'_> {
         }
         job.ctl.out.record("held_ms", start.elapsed().as_millis() as u64);
         job.ctl.out.record("source_refuses_writes", refuses);
+        let is_lasting = refuses && absent.is_empty() && changed.iter().all(Former::is_saved);
+        job.ctl.out.record("refusal_outlasts_restart", is_lasting);
         job.ctl.out.record("has_every_write", is_proven && hidden.is_empty());
         let to = &job.to.name;
         job.say(match is_proven {
@@ -246,17 +248,23 @@ impl Follower<'_> {
         if refuses {
             job.say(format_args!(
                 "The source held its writes for {} ms, and now refuses them. To let it take writes again, send \
-                 `CONFIG SET {}` to {}.",
+                 `CONFIG SET {}` and `CONFIG REWRITE` to {}.",
                 start.elapsed().as_millis(),
                 changed[0].directive(),
                 joined(nodes.iter().map(|link| &link.address), ", ")
             ));
+            changed.iter().for_each(|former| former.warn_of_restart(job));
+            for node in &absent {
+                job.say(format_args!(
+                    "[WARNING] Node {node} does not answer, so it cannot be made to refuse writes. Keep it stopped."
+                ));
+            }
         } else {
             let until = chrono::Local::now()
                 + (Duration::from_millis(job.args.hold_ms).saturating_sub(start.elapsed()));
             job.say(format_args!(
-                "[WARNING] The source holds its writes until {}, or until CLIENT UNPAUSE or a failover. What it \
-                 takes after that is not moved.",
+                "[WARNING] The source cannot be made to refuse writes. It holds its writes until {}, or until CLIENT UNPAUSE \
+                 or a failover. What it takes after that is not moved.",
                 until.format("%H:%M:%S")
             ));
         }
@@ -319,8 +327,8 @@ impl Follower<'_> {
         Ok(())
     }
 
-    /// Connects to all nodes of the source that answer, since a replica may be promoted later.
-    fn source_nodes(&self) -> Result<Vec<Link>> {
+    /// Connects to all nodes of the source that answer, since a replica may be promoted later. Also returns the others.
+    fn source_nodes(&self) -> Result<(Vec<Link>, Vec<Address>)> {
         let deployment = self.from.survey()?;
         for shard in self.readers.iter().map(|reader| &reader.lane.shard) {
             if !deployment.masters().any(|node| node.member.info.run_id == shard.info.run_id) {
@@ -329,8 +337,16 @@ impl Follower<'_> {
         }
         // The replicas of a server without Sentinels may be of any use to their operator, and are left alone.
         let counts = |node: &&_| deployment.mode != Mode::Standalone || deployment.is_master(node);
-        let nodes = deployment.nodes.iter().filter(counts).filter(|node| node.member.answers());
-        nodes.map(|node| self.from.connect(&node.member.address)).collect()
+        let (mut links, mut absent) = (Vec::new(), Vec::new());
+        for member in deployment.nodes.iter().filter(counts).map(|node| &node.member) {
+            if member.answers() {
+                links.push(self.from.connect(&member.address)?);
+            } else if member.address.port != 0 {
+                // Redis's Sentinels list this program as a replica with port 0.
+                absent.push(member.address.clone());
+            }
+        }
+        Ok((links, absent))
     }
 
     /// Does all that has to happen while the source's writes are held. Each node that may now refuse writes is added to
@@ -351,8 +367,9 @@ impl Follower<'_> {
         self.restore_listed(left)?;
         self.copy_libraries()?;
         demand_kept(job, &mut self.writer)?;
-        // A source of which only a part has moved still has to serve the rest.
-        let refuses = job.scope.is_everything() && refusal::refuse_writes(&mut self.writer, nodes, changed)?;
+        let stays_writable =
+            refusal::stays_writable(job, self.readers.iter().map(|reader| &reader.lane.shard))?;
+        let refuses = !stays_writable && refusal::refuse_writes(&mut self.writer, nodes, changed)?;
         if !refuses {
             refusal::take_back(job, self.from, &std::mem::take(changed));
         }

@@ -73,6 +73,9 @@ pub struct Arguments {
     #[arg(long = "hold", value_name = "TIME", requires = "cut_over")]
     #[arg(default_value = "30s", value_parser = redoubt_admin::span::timeout)]
     hold_ms: u64,
+    /// Let the source take writes again after the hold, since applications go on using keys that stay there
+    #[arg(long, requires = "cut_over")]
+    keep_source_writable: bool,
     /// End the move without a cut-over. The target keeps the keys that it has
     #[arg(long, conflicts_with_all = [
         "cut_over", "merge", "scan", "into_db", "allow_shrink", "skip_memory_check", "patterns", "exceptions", "databases"

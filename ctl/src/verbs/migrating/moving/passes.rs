@@ -130,9 +130,10 @@ impl<'a> Passes<'a> {
         }
         check::warn_of_missing_commands(job, &source.side, &shards)?;
         check::warn_of_scripts_left_behind(job, &shards);
-        if !job.scope.is_everything() {
+        let stays_writable = refusal::stays_writable(job, &shards)?;
+        if stays_writable {
             job.say(
-                "[WARNING] Since only some keys move, the source takes writes again after the hold of the cut-over. \
+                "[WARNING] Since it serves other keys too, the source takes writes again after the hold of the cut-over. \
                  Those writes are not moved.",
             );
         }
@@ -169,11 +170,12 @@ impl<'a> Passes<'a> {
                 "Hold the source's writes for at most {} ms, and apply the last.",
                 job.args.hold_ms
             ));
-            steps.push(match job.scope.is_everything() {
-                true => "Make the source refuse writes from then on (`min-replicas-to-write`).".into(),
-                false => "Leave the keys that are not chosen on the source, which takes writes again after the hold. \
-                          Those are NOT moved, so switch the applications before."
-                    .into(),
+            steps.push(if stays_writable {
+                "Leave the keys that are not chosen on the source, which takes writes again after the hold. Those are NOT \
+                 moved, so switch the applications before."
+                    .into()
+            } else {
+                "Make the source refuse all writes from then on, and save that in its files (`min-replicas-to-write`).".into()
             });
         }
         let others = names.iter().filter(|name| *name != from);

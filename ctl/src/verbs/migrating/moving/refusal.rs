@@ -1,15 +1,16 @@
 //! Makes the source's nodes refuse writes at the end of a move, and takes that back if the move does not end.
 //!
 //! The former settings go into the move's record before any node is changed. So the next run can take the change back
-//! after a kill.
+//! after a kill. Each node writes the change into its file, since a restart must not lift the refusal.
 
 use redoubt_admin::Result;
 use redoubt_admin::deployment::side::Side;
 use redoubt_admin::deployment::{field, marks};
-use redoubt_admin::link::{Address, Link, fields};
+use redoubt_admin::link::{Address, Link, fields, is_error};
 
 use super::Move;
 use super::about::{About, Watched};
+use super::layout::Shard;
 use super::writer::Writer;
 
 const REPLICAS: &str = "min-replicas-to-write";
@@ -26,6 +27,8 @@ pub struct Former {
     address: Address,
     replicas: u64,
     lag: u64,
+    /// The reason why the node has not written the refusal into its file.
+    unsaved: Option<String>,
 }
 
 impl Former {
@@ -33,14 +36,19 @@ impl Former {
     fn read(link: &Link) -> Result<Former> {
         let settings = fields(&link.call("CONFIG GET min-replicas-*")?);
         let number = |name| field(&settings, name).parse::<u64>().map_err(|error| error.to_string());
-        Ok(Former { address: link.address.clone(), replicas: number(REPLICAS)?, lag: number(LAG)? })
+        Ok(Former {
+            address: link.address.clone(),
+            replicas: number(REPLICAS)?,
+            lag: number(LAG)?,
+            unsaved: None,
+        })
     }
 
     fn recorded(about: &About) -> impl Iterator<Item = Former> {
         about.fields().iter().filter_map(|(name, value)| {
             let (address, (replicas, lag)) = (name.strip_prefix(FIELD_PREFIX)?, value.split_once(' ')?);
             let (replicas, lag) = (replicas.parse().ok()?, lag.parse().ok()?);
-            Some(Former { address: address.parse().ok()?, replicas, lag })
+            Some(Former { address: address.parse().ok()?, replicas, lag, unsaved: None })
         })
     }
 
@@ -51,17 +59,34 @@ impl Former {
 
     pub fn warn(&self, job: &Move<'_>) {
         job.say(format_args!(
-            "[WARNING] Node {} may still refuse writes. To end that, send it `CONFIG SET {}`.",
+            "[WARNING] Node {} may still refuse writes. To end that, send it `CONFIG SET {}` and `CONFIG REWRITE`.",
             self.address,
             self.directive()
         ));
     }
 
-    fn refuse(&self, link: &Link) -> Result {
+    /// Says so if a restart of the node would end its refusal.
+    pub fn warn_of_restart(&self, job: &Move<'_>) {
+        if let Some(why) = &self.unsaved {
+            job.say(format_args!(
+                "[WARNING] The refusal cannot outlast a restart of {}, whose writes would then reach nobody. Stop that \
+                 node for good, or start it with `{REPLICAS} {UNREACHABLE}`. {why}",
+                self.address
+            ));
+        }
+    }
+
+    pub fn is_saved(&self) -> bool {
+        self.unsaved.is_none()
+    }
+
+    fn refuse(&mut self, link: &Link) -> Result {
         if self.lag == 0 {
             set(link, LAG, UNREACHABLE)?;
         }
-        set(link, REPLICAS, UNREACHABLE)
+        set(link, REPLICAS, UNREACHABLE)?;
+        self.unsaved = link.call("CONFIG REWRITE").err().map(|why| why.to_string());
+        Ok(())
     }
 
     /// Puts back the settings that still have the cut-over's value. The connection is new, since the cut-over may have
@@ -72,12 +97,35 @@ impl Former {
         let settings = [(REPLICAS, present.replicas, self.replicas), (LAG, present.lag, self.lag)];
         let mut changed =
             settings.into_iter().filter(|(_, now, before)| *now == UNREACHABLE && now != before);
-        changed.try_for_each(|(name, _, before)| set(&link, name, before))
+        changed.try_for_each(|(name, _, before)| set(&link, name, before))?;
+        // A node without a file, or a user without this right, has not saved the refusal either.
+        let reply = link.try_call("CONFIG REWRITE")?;
+        let has_saved_nothing =
+            ["without a config file", "NOPERM", "unknown"].iter().any(|it| is_error(&reply, it));
+        if self.is_saved() && !has_saved_nothing {
+            link.accept(reply)?;
+        }
+        Ok(())
     }
 }
 
 fn set(link: &Link, name: &str, value: u64) -> Result {
     link.call(format!("CONFIG SET {name} {value}")).map(drop)
+}
+
+/// Whether the source goes on serving keys that stay behind, so that it cannot refuse writes. Those of --except are given
+/// up, unless the operator says otherwise.
+pub fn stays_writable<'a>(job: &Move<'_>, source: impl IntoIterator<Item = &'a Shard>) -> Result<bool> {
+    let filter = &job.scope.filter;
+    if job.args.keep_source_writable || !filter.patterns.is_empty() {
+        return Ok(true);
+    }
+    for shard in source {
+        if shard.link.info("INFO keyspace")?.databases.keys().any(|db| !filter.takes_database(*db)) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// Makes the nodes refuse writes, and returns whether all do. Each node that may do so is added to `changed`.
@@ -93,10 +141,14 @@ pub fn refuse_writes(writer: &mut Writer<'_>, nodes: &[Link], changed: &mut Vec<
     let entry =
         |it: &Former| (format!("{FIELD_PREFIX}{}", it.address), format!("{} {}", it.replicas, it.lag));
     watched.set(&writer.target, &all.iter().map(entry).collect())?;
-    Ok(nodes.iter().zip(all).all(|(link, former)| {
-        changed.push(former.clone());
-        former.refuse(link).is_ok()
-    }))
+    for (link, mut former) in nodes.iter().zip(all) {
+        let refuses = former.refuse(link).is_ok();
+        changed.push(former);
+        if !refuses {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }
 
 /// Lets these nodes take writes again, and names each for which that fails.

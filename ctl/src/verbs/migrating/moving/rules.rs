@@ -102,10 +102,6 @@ impl Scope {
         self.into_db.map_or_else(|| self.filter.takes_database(db), |into_db| into_db == db)
     }
 
-    pub fn is_everything(&self) -> bool {
-        !self.has_patterns() && self.filter.databases.is_empty()
-    }
-
     pub fn has_patterns(&self) -> bool {
         !self.filter.patterns.is_empty() || !self.filter.exceptions.is_empty()
     }
