@@ -1,6 +1,8 @@
 # README.md in this folder describes every key.
 description: Five hosts stand in three zones, and the master's zone is lost.
 init: true
+# The lone host of the third zone has no node of each shard, so `init` demands a choice.
+init-options: [--min-sync-zones 1]
 duration-ms: 18000
 zones: 3
 sentinel:

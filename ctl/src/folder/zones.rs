@@ -46,6 +46,25 @@ impl Blueprint {
         .len()
     }
 
+    /// Whether each shard can have nodes in three zones, so that the loss of one leaves its writes two.
+    pub fn has_three_zones_for_each_shard(&self) -> bool {
+        let (shards, copies) = self.shape();
+        let mut places = 0;
+        for hosts in self.hosts_by_zone().values() {
+            let serving = hosts.iter().filter(|host| !self.stands_by(host));
+            // A shard's second node in a zone adds nothing.
+            places += serving.map(|host| self.ports_of(host).len()).sum::<usize>().min(shards);
+        }
+        copies >= 3 && places >= 3 * shards
+    }
+
+    /// The number of shards, and of the nodes in each, at the site that serves.
+    fn shape(&self) -> (usize, usize) {
+        let nodes = self.serving_nodes();
+        let copies = if self.sentinels.is_some() { nodes } else { self.first_cluster().1 + 1 };
+        (nodes / copies.max(1), copies)
+    }
+
     /// A sentence for each way in which the loss of one zone would do harm, however well the nodes are placed.
     pub fn zone_warnings(&self) -> Vec<String> {
         if self.has_sites() {
@@ -53,12 +72,11 @@ impl Blueprint {
             serving.hosts.retain(|host| !self.stands_by(host));
             return if serving.hosts_by_zone().len() > 1 { serving.zone_warnings() } else { Vec::new() };
         }
-        let (zones, (nodes, replicas)) = (self.hosts_by_zone(), self.first_cluster());
-        let shards = if self.sentinels.is_some() { 1 } else { nodes.len() / (replicas + 1) };
+        let (zones, nodes, (shards, _)) = (self.hosts_by_zone(), self.serving_nodes(), self.shape());
         let mut warnings = Vec::new();
         for (zone, hosts) in &zones {
             let nodes_there: usize = hosts.iter().map(|host| self.ports_of(host).len()).sum();
-            if nodes.len() - nodes_there < shards {
+            if nodes - nodes_there < shards {
                 warnings.push(format!(
                     "The loss of zone {zone} would cost data, since too few nodes are elsewhere. Add hosts in other zones."
                 ));
@@ -76,8 +94,7 @@ impl Blueprint {
                     .into(),
             );
         }
-        let copies = if self.sentinels.is_some() { nodes.len() } else { replicas + 1 };
-        if self.needs_two_zones && self.data_zones().min(copies) < 3 {
+        if self.needs_two_zones && !self.has_three_zones_for_each_shard() {
             warnings.push(
                 "With --min-sync-zones 2, the loss of a zone stops writes, unless each master has replicas in two other zones. A cluster needs --replicas 2 for that."
                     .into(),

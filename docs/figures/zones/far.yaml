@@ -1,6 +1,7 @@
 # configs/lab/README.md describes every key. An outage below the 6 s of a loss shows that it has needed no person.
 description: Zones are 20 ms apart. Five times, lines stall for up to half a second, and the master's zone is lost.
 init: true
+init-options: [--min-sync-zones 1]
 zones: 3
 line: {round-trip-ms: 20}
 duration-ms: 62000

@@ -1,6 +1,6 @@
 //! The options of a new deployment, and the blueprint that follows from them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use clap::value_parser;
@@ -18,6 +18,9 @@ const NODE_PORT: u16 = 6379;
 const SENTINEL_PORT: u16 = 26379;
 /// The share of a host's memory, in percent, for the data. The rest is for buffers, the allocator and the system.
 const DATA_SHARE: u64 = 60;
+const CHOOSE_ZONES: &str = "Choose what a master does while it reaches no replica in another zone. With --min-sync-zones 2 it \
+    refuses writes, so the loss of a zone costs none, but can stop them. With --min-sync-zones 1 it goes on, and the loss of its \
+    zone then costs those writes. Only one site with three zones for each shard needs no choice (docs/zones.md).";
 
 // The choices for a new deployment.
 #[derive(Debug, clap::Args)]
@@ -41,7 +44,7 @@ pub struct Choices {
     /// The number of a cluster's masters, each of which runs commands on one core [default: one for each host]
     #[arg(long, value_name = "COUNT", conflicts_with = "one_shard", value_parser = value_parser!(u16).range(1..=500))]
     shards: Option<u16>,
-    /// The number of replicas of each of those masters, all on different hosts [default: 1]
+    /// The number of replicas of each of those masters, all on different hosts [default: 1, and 2 with three zones]
     #[arg(long, value_name = "COUNT", conflicts_with = "one_shard", value_parser = value_parser!(u16).range(1..))]
     replicas: Option<u16>,
     /// The threads with which each node reads, writes and encrypts; at most a host's cores divided by its nodes [default: 1]
@@ -59,7 +62,8 @@ pub struct Choices {
     /// When a node flushes its append-only file to the disk [default: everysec]
     #[arg(long, value_name = "WHEN", conflicts_with = "no_appendonly")]
     appendfsync: Option<AppendFsync>,
-    /// With 2, refuse a write rather than acknowledge it in one zone only [default: 1]
+    /// With 2, refuse a write rather than acknowledge it in one zone only. With 1, go on in one zone [default: 2 if each
+    /// shard is in three zones; with two zones you have to choose]
     #[arg(long, value_name = "COUNT", conflicts_with_all = ["no_in_sync", "cache"], value_parser = value_parser!(u32).range(1..=2))]
     min_sync_zones: Option<u32>,
     /// The certificate of your own authority, as PEM. Each host then gets a request, which you have that authority sign
@@ -230,8 +234,17 @@ impl Choices {
             return Err("--one-shard fails over only with an in-sync set, and a cache has none. For a cache with one master, use --mode sentinel.".into());
         }
         let in_sync = !self.no_in_sync && !entrance.cache;
-        let (has_shape, replicas) =
-            (self.shards.is_some() || self.replicas.is_some(), self.replicas.map_or(1, usize::from));
+        let serving_hosts = hosts.iter().filter(|host| !host.is_witness() && !stands_by(host));
+        let data_zones = BTreeSet::from_iter(serving_hosts.filter_map(|host| zones.get(&host.name))).len();
+        // Only a shard with a node in each of three zones takes writes in two after the loss of one.
+        let fills_zones = is_cluster
+            && in_sync
+            && data_zones >= 3
+            && !self.one_shard
+            && self.ports.len() < 2
+            && self.min_sync_zones != Some(1);
+        let has_shape = self.shards.is_some() || self.replicas.is_some() || fills_zones;
+        let replicas = self.replicas.map_or(if fills_zones { 2 } else { 1 }, usize::from);
         let ports = match (&self.ports[..], is_cluster && !self.one_shard) {
             _ if has_shape => {
                 let serving = hosts.iter().filter(|host| !stands_by(host)).count();
@@ -251,7 +264,7 @@ impl Choices {
             down_on_refused: !self.no_down_on_refused,
             virtual_ip,
         });
-        let blueprint = Blueprint {
+        let mut blueprint = Blueprint {
             hosts,
             ports,
             down_after_ms: self.down_after_ms,
@@ -279,6 +292,13 @@ impl Choices {
             return Err(
                 "--min-sync-zones 2 needs hosts with data in two zones. Name each host as HOST=ZONE.".into(),
             );
+        }
+        if self.min_sync_zones.is_none() && in_sync && data_zones > 1 {
+            // A site that stands by may have other zones, and has to take writes after a takeover.
+            if !blueprint.has_three_zones_for_each_shard() || blueprint.has_sites() {
+                return Err(CHOOSE_ZONES.into());
+            }
+            blueprint.needs_two_zones = true;
         }
         Ok(blueprint)
     }

@@ -67,7 +67,7 @@ fn zones_whose_loss_would_do_harm_are_named() {
         (format!("cluster {TWO_AND_TWO}"), "voters in three"),
         (format!("cluster {TWO_AND_TWO} 10.0.1.3=a 10.0.1.4=a 10.0.3.1=c"), "zone a would cost data"),
     ] {
-        let found = made(&words).1.blueprint.zone_warnings().join("\n");
+        let found = made(&format!("{words} --min-sync-zones 1")).1.blueprint.zone_warnings().join("\n");
         assert!(found.contains(warning) && found.is_empty() == warning.is_empty(), "{words}: {found}");
     }
 }
@@ -78,11 +78,39 @@ fn zones_that_are_incomplete_or_unfit_are_refused() {
         (format!("{TWO_AND_TWO} --witness 10.0.3.1"), "Write 10.0.3.1=ZONE"),
         (format!("{TWO_AND_TWO} 10.0.3.1="), "a zone takes letters"),
         (format!("{TWO_AND_TWO} 10.0.3.1=c --witness 10.0.3.1=d"), "in the zones c and d"),
+        (format!("{TWO_AND_TWO} --witness 10.0.3.1=c"), "Choose what a master does"),
         (format!("--min-sync-zones 2 {HOSTS}"), "needs hosts with data in two zones"),
     ] {
         let dir = tempfile::tempdir().unwrap();
         let said =
             run(dir.path(), &format!("init --memory 8gb --out @ --mode sentinel {hosts}")).unwrap_err();
         assert!(said.contains(why), "{hosts}: {said}");
+    }
+}
+
+#[test]
+fn each_write_is_in_two_zones_if_each_shard_is_in_three_and_two_zones_need_a_choice() {
+    const THREE: &str = "10.0.1.1=a 10.0.2.1=b 10.0.3.1=c";
+    for (words, expected) in [
+        (format!("sentinel {THREE}"), Some("2")),
+        (format!("cluster {THREE}"), Some("2")),
+        (format!("cluster --one-shard {THREE}"), Some("2")),
+        (format!("cluster --shards 3 {TWO_AND_TWO} 10.0.3.1=c 10.0.3.2=c"), Some("2")),
+        (format!("sentinel --min-sync-zones 1 {THREE}"), None),
+        (format!("sentinel --cache {THREE}"), None),
+        (format!("sentinel --no-in-sync {TWO_AND_TWO}"), None),
+    ] {
+        let (_dir, folder) = made(&words);
+        assert_eq!(value(&folder, "10.0.1.1", NODE, "min-sync-zones").as_deref(), expected, "{words}");
+        assert!(expected.is_none() || folder.blueprint.zone_warnings().is_empty(), "{words}");
+    }
+    for words in [
+        format!("cluster {TWO_AND_TWO}"),
+        format!("cluster --replicas 1 {THREE}"),
+        format!("cluster {TWO_AND_TWO} 10.0.3.1=c"),
+    ] {
+        let dir = tempfile::tempdir().unwrap();
+        let said = run(dir.path(), &format!("init --memory 8gb --out @ --mode {words}")).unwrap_err();
+        assert!(said.contains("With --min-sync-zones 1"), "{words}: {said}");
     }
 }
