@@ -13,6 +13,8 @@
     own: "{{ folder }}/{{ inventory_hostname }}"
     deployment: "{{ lookup('file', folder ~ '/deployment.json') | from_json }}"
     host: "{{ deployment.hosts | selectattr('name', '==', inventory_hostname) | first }}"
+    witnesses: "{{ deployment.hosts | selectattr('nodes', 'defined') | selectattr('nodes', '==', 0) | list }}"
+    with_data: "{{ deployment.hosts | reject('in', witnesses) | list }}"
     ports: "{{ deployment.ports[:host.nodes | default(none)] }}"
     nodes: "{{ ports | map('regex_replace', '^', 'node-') | list }}"
     members: "{{ nodes + (['sentinel'] if deployment.sentinels else []) }}"
@@ -139,6 +141,18 @@
         state: started
       loop: "{{ units }}"
 
+    - name: Turn the nightly backup on, on the first three hosts with data, unless its timer is masked
+      ansible.builtin.shell: |
+        case $(systemctl is-enabled redoubt-backup.timer) in
+          enabled | masked) ;;
+          *) systemctl enable --now redoubt-backup.timer && echo started ;;
+        esac
+      when:
+        - host in with_data[:3]
+        - lookup('file', own ~ '/' ~ nodes[0] ~ '.conf') is not search('(?mi)^rdb-del-sync-files +yes')
+      register: timer
+      changed_when: "'started' in timer.stdout"
+
     - name: Check the archive, which the first host creates, and start its service
       ansible.builtin.shell:
         cmd: |
@@ -161,8 +175,6 @@
           {% endif %}
       vars:
         drop_in: /etc/systemd/system/redoubt-archive.service.d/store.conf
-        witnesses: "{{ deployment.hosts | selectattr('nodes', 'defined') | selectattr('nodes', '==', 0) | list }}"
-        with_data: "{{ deployment.hosts | reject('in', witnesses) | list }}"
         text: "{{ lookup('file', own ~ '/archive.conf') }}"
         url: >-
           {{ text | regex_findall('(?mi)^url +"?(?:file://)?(.*)') | last | trim | trim('"') }}

@@ -116,8 +116,14 @@ async fn sentinels() {
     site.refuses("redoubtctl deploy --yes", "vip-hook.yaml").await;
     site.desk("sed -i '$d' redoubt-hosts/10.0.0.1/vip-hook.yaml").await;
     site.matches().await;
+    // An edit that locks applications out reaches one host, which takes it back.
+    site.desk("sed -i 's/^user application on/user application off/' redoubt-hosts/*/node-6379.conf").await;
+    site.refuses("redoubtctl deploy --yes", "An application cannot connect").await;
+    site.desk("sed -i 's/^user application off/user application on/' redoubt-hosts/*/node-6379.conf").await;
+    site.matches().await;
     site.follow(START, "Connect an application").await;
     site.follow(START, "Before you rely on it").await;
+    site.terminals[1].run("systemctl is-enabled redoubt-backup.timer").await;
     let nightly = section("docs/backups.md", "Every night");
     let nightly = Vec::from_iter(commands(&nightly).take_while(|line| *line != "[Service]")).join("\n");
     site.terminals[1].run(&nightly).await;

@@ -13,6 +13,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 pub(super) const FEWEST_HOSTS: usize = 3;
 /// The agents of a virtual IP take no more Sentinels than this.
 const MOST_SENTINELS: usize = 64;
+const BACKUP_HOSTS: usize = 3;
 const BUS_OFFSET: u16 = 10_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -189,6 +190,11 @@ impl Blueprint {
     /// The hosts that have nodes.
     pub fn data_hosts(&self) -> impl Iterator<Item = &Host> {
         self.hosts.iter().filter(|host| !host.is_witness())
+    }
+
+    /// The hosts that take a backup every night. Each backup has all data, so a few hosts are enough.
+    pub fn backup_hosts(&self) -> impl Iterator<Item = &Host> {
+        self.data_hosts().take(if self.is_cache { 0 } else { BACKUP_HOSTS })
     }
 
     /// The ports of a host's nodes.

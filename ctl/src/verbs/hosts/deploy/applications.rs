@@ -1,7 +1,7 @@
-//! The last check of a run: a new connection with the files in `application/`.
+//! Checks that applications get in: a new connection with the files in `application/`, after each host's change and at the end.
 
-use redoubt_admin::deployment::{Deployment, Member};
-use redoubt_admin::link::{Link, Login};
+use redoubt_admin::deployment::Member;
+use redoubt_admin::link::{Link, Login, is_error};
 use redoubt_admin::{Result, error};
 use redoubt_net::tls::{Certificates, Purpose, Settings};
 
@@ -9,8 +9,27 @@ use crate::ctl::Ctl;
 use crate::folder::Folder;
 use crate::folder::files::{APPLICATION, CA_CERTIFICATE, roots_in};
 
-/// Connects to each member that answers, as the folder's files for applications do.
-pub fn connect(ctl: &Ctl, folder: &Folder, deployment: &Deployment) -> Result {
+/// Fails unless each of these members that answers admits an application with the folder's files.
+pub fn demand_entry<'a>(ctl: &Ctl, folder: &Folder, members: impl Iterator<Item = &'a Member>) -> Result {
+    let path = folder.path.join(APPLICATION);
+    if !has_login(folder) {
+        return Ok(());
+    }
+    connect(ctl, folder, members).map_err(|why| {
+        error!(
+            "An application cannot connect with the files in {0}. {why}\nMake those files and the members' agree. If no \
+             application logs in as the user `application`, delete {0}/password.",
+            path.display()
+        )
+    })
+}
+
+/// Whether the folder says how applications log in. An operator whose applications have other users deletes that file.
+pub fn has_login(folder: &Folder) -> bool {
+    folder.blueprint.passwords.is_none() || folder.of_applications("password").is_some()
+}
+
+fn connect<'a>(ctl: &Ctl, folder: &Folder, members: impl Iterator<Item = &'a Member>) -> Result {
     let (blueprint, path) = (&folder.blueprint, folder.path.join(APPLICATION));
     let mut settings = Settings {
         ca_cert_file: Some(path.join(CA_CERTIFICATE)),
@@ -18,8 +37,7 @@ pub fn connect(ctl: &Ctl, folder: &Folder, deployment: &Deployment) -> Result {
         ..Settings::default()
     };
     let mut login = Login::default();
-    if blueprint.passwords.is_some() {
-        let password = folder.of_applications("password").ok_or("The file `password` is missing.")?;
+    if let Some(password) = blueprint.passwords.as_ref().and(folder.of_applications("password")) {
         login = Login {
             user: Some("application".into()),
             password: Some(password.trim_end_matches(['\r', '\n']).into()),
@@ -39,14 +57,18 @@ pub fn connect(ctl: &Ctl, folder: &Folder, deployment: &Deployment) -> Result {
             "{CA_CERTIFICATE} has no root certificate, and most libraries need one. Append it."
         ));
     }
-    let connect = |member: &Member| {
-        Link::open(&member.address, &login, tls.as_ref(), ctl.timeout)?.call("PING")?;
-        match member.is_certified_for(&member.address.host) {
-            Some(false) => {
-                Err(error!("The certificate of {member} lacks that address, which most libraries check."))
-            }
-            _ => Ok(()),
+    for member in members.filter(|member| member.answers()) {
+        let link = Link::open(&member.address, &login, tls.as_ref(), ctl.timeout)?;
+        // Other errors, such as LOADING, tell of the member's state, and not of the login.
+        let reply = link.try_call("PING")?;
+        if ["NOAUTH", "NOPERM", "DENIED"].iter().any(|word| is_error(&reply, word)) {
+            link.accept(reply)?;
         }
-    };
-    deployment.members().filter(|member| member.answers()).try_for_each(connect)
+        if member.is_certified_for(&member.address.host) == Some(false) {
+            return Err(error!(
+                "The certificate of {member} lacks that address, which most libraries check."
+            ));
+        }
+    }
+    Ok(())
 }

@@ -50,6 +50,8 @@ pub struct Facts {
     /// The units that run, each with whether its program has been replaced since its start.
     pub running: BTreeMap<String, bool>,
     pub enabled: BTreeSet<String>,
+    /// The timer of the nightly backup is enabled, or the operator has masked it.
+    pub has_backup_choice: bool,
     pub runs_installed_archiver: bool,
     /// The archiver is enabled, and runs the program that is installed.
     pub has_current_archiver: bool,
@@ -106,6 +108,7 @@ impl Facts {
                 "removed" => facts.is_removed = true,
                 "runs" => drop(facts.running.insert(value.into(), is_replaced(more))),
                 "enabled" => drop(facts.enabled.insert(value.into())),
+                "backup-timer" => facts.has_backup_choice = ["enabled", "masked"].contains(&value),
                 "archiver" => {
                     facts.runs_installed_archiver = !is_replaced(value);
                     facts.has_current_archiver = facts.runs_installed_archiver && more.starts_with("enabled");

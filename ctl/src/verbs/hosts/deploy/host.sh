@@ -133,6 +133,7 @@ facts() {
         ! program=$(program_of "$unit") || fact runs "$unit" "$program"
         ! systemctl -q is-enabled "$unit" || fact enabled "$unit"
     done
+    fact backup-timer "$(systemctl is-enabled redoubt-backup.timer 2>/dev/null)"
     if [[ -e $archive_drop_in ]]; then
         fact archive-drop-in "$(<$archive_drop_in)"
         ! program=$(program_of redoubt-archive) || fact archiver "$program" "$(systemctl is-enabled redoubt-archive)"
@@ -272,6 +273,8 @@ stop_archiver() {
     systemctl -q stop redoubt-archive 2>/dev/null || true
     rm -f /etc/systemd/system/*.wants/redoubt-archive.service $archive_drop_in
 }
+
+schedule_backups() { control enable --now redoubt-backup.timer; }
 
 stop_agent() {
     systemctl -q disable --now redoubt-vip-agent.{socket,service}

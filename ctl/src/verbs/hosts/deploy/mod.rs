@@ -59,7 +59,7 @@ use crate::folder::blueprint::Host;
 use crate::folder::files::{self, CTL, Files, TRUSTED};
 use crate::folder::seen::Seen;
 use crate::folder::{self, Folder, SshFlag, USUAL_FOLDER};
-use crate::verbs::maintenance::settings::dangers::Danger;
+use crate::verbs::maintenance::settings::dangers;
 use crate::verbs::monitoring::status;
 
 /// The time for findings to pass after the last step, such as an agent that has not reached a new Sentinel yet.
@@ -182,17 +182,20 @@ fn report(ctl: &Ctl, folder: &Folder) -> Result {
         now = ctl.inspected()?;
     }
     let (has_findings, has_trouble) = (!now.findings().is_empty(), now.troubles().next().is_some());
-    let as_application = applications::connect(ctl, folder, &now);
-    status::report(ctl, now, false)?;
+    let as_application = applications::demand_entry(ctl, folder, now.members());
+    // The members' own findings say nothing of applications, so "no findings" would mislead.
+    if has_findings || as_application.is_ok() {
+        status::report(ctl, now, false)?;
+    }
+    as_application?;
     if has_trouble {
         return Err(Error::no("The hosts have their files, but some member does not do its part."));
     }
     if has_findings {
         ctl.out.say("*** All steps are done. Risks remain, as the findings above say.");
     }
-    if let Err(why) = as_application {
-        let path = folder.path.join(files::APPLICATION);
-        ctl.out.warn(format!("An application cannot connect with the files in {}. {why}", path.display()));
+    if !applications::has_login(folder) {
+        ctl.out.say("*** The folder has no application/password, so no application's login was tried.");
     }
     Ok(())
 }
@@ -380,13 +383,7 @@ impl Run<'_> {
         }
         let copies = deployment.and_then(|now| site.loss_of_copies(now));
         site.unseen(seen, choices.merge)?.into_iter().chain(copies).for_each(|warning| out.warn(warning));
-        let mut losses = Vec::new();
-        for danger in site.dangers(deployment) {
-            match danger {
-                Danger::Loss(text) if !choices.allow_loss => losses.push(text),
-                Danger::Loss(text) | Danger::Risk(text) => out.warn(text),
-            }
-        }
+        let losses = dangers::forbidden(out, site.dangers(deployment), choices.allow_loss);
         refuse(losses).map_err(|why| why.advise("Change that in the folder, or pass --allow-loss."))
     }
 

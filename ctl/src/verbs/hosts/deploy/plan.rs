@@ -84,6 +84,8 @@ pub enum Step<'a> {
     /// Starts or restarts the archiver, for this URL.
     StartArchiver(&'a Machine, String),
     StopArchiver(&'a Machine),
+    /// Turns the timer of the nightly backup on.
+    ScheduleBackups(Vec<&'a Machine>),
 }
 
 impl<'a> Step<'a> {
@@ -281,6 +283,13 @@ impl Site {
             steps.push(Step::Settle);
         }
         steps.extend(self.archivers());
+        let takes_backups = |it: &Machine| self.folder.blueprint.backup_hosts().any(|host| *host == it.host);
+        let unscheduled = Vec::from_iter(
+            self.machines.iter().filter(|it| takes_backups(it) && !it.facts.has_backup_choice),
+        );
+        if !unscheduled.is_empty() && !self.goes_back() {
+            steps.push(Step::ScheduleBackups(unscheduled));
+        }
         steps
     }
 
@@ -464,6 +473,9 @@ impl Site {
             Step::StopAgent(machine) => format!("On {}, stop the agent of the virtual IP for good.", machine.host),
             Step::StartArchiver(machine, _) => format!("On {}, check the archive, and start its service.", machine.host),
             Step::StopArchiver(machine) => format!("On {}, stop archiving. The archive stays.", machine.host),
+            Step::ScheduleBackups(machines) => {
+                format!("Turn the nightly backup on, on {}.", joined(machines.iter().map(|it| &it.host), ", "))
+            }
             Step::Settle => {
                 "Finish any switchover, and spread masters and replicas if one host's loss would stop service.".into()
             }

@@ -50,6 +50,9 @@ impl Run<'_> {
                 self.perform(machine, calls)
             }
             Step::StopArchiver(machine) => self.act(machine, &["stop_archiver"]),
+            Step::ScheduleBackups(machines) => {
+                machines.iter().try_for_each(|machine| self.act(machine, &["schedule_backups"]))
+            }
             Step::Settle => {
                 let now = until_whole(self.ctl, &[], |_| None)?;
                 handover::lower_sets(self.ctl, &now)?;

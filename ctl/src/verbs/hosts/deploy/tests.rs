@@ -26,6 +26,7 @@ pub fn site(flags: &str) -> Site {
         let facts = Facts {
             version: "0.5.0".into(),
             has_data: true,
+            has_backup_choice: true,
             memory_bytes: 4 << 30,
             running: site.units(&host).into_iter().map(|unit| (unit.name, false)).collect(),
             enabled: site.units(&host).into_iter().map(|unit| unit.name).collect(),
@@ -373,4 +374,20 @@ fn a_limit_beyond_a_running_hosts_memory_is_refused_when_it_is_raised() {
     assert!(site.objections().concat().contains("of memory, and its nodes may take 40"));
     set(&mut site.machines[1].facts.files, "50gb");
     assert!(site.objections().is_empty());
+}
+
+#[test]
+fn hosts_with_data_get_the_nightly_backup_unless_they_are_a_cache() {
+    for (flags, expected) in [
+        ("cluster", Some("10.0.0.1, 10.0.0.3.")),
+        ("sentinel --witness 10.0.0.3", Some("10.0.0.1.")),
+        ("sentinel --cache", None),
+    ] {
+        let mut site = site(flags);
+        assert!(!plan(&site).contains("nightly"));
+        for at in [0, 2] {
+            site.machines[at].facts.has_backup_choice = false;
+        }
+        assert_eq!(plan(&site).split_once("Turn the nightly backup on, on ").map(|it| it.1), expected);
+    }
 }

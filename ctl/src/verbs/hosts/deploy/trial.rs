@@ -6,7 +6,7 @@
 use std::cell::RefCell;
 use std::time::{Duration, Instant};
 
-use redoubt_admin::deployment::{Member, lease};
+use redoubt_admin::deployment::{Deployment, Member, lease};
 use redoubt_admin::link::Address;
 use redoubt_admin::pauses::{Pauses, Ticker};
 use redoubt_admin::terminal::{joined, printable};
@@ -16,7 +16,7 @@ use super::calls::Calls;
 use super::plan::{self, AGENT_UNIT, Machine, Unit};
 use super::ssh::for_each;
 use super::state::State;
-use super::{Run, TIME_TO_SETTLE, fallback};
+use super::{Run, TIME_TO_SETTLE, applications, fallback};
 use crate::folder::files::{self, AGENT, SENTINEL};
 use crate::folder::volume;
 use crate::verbs::maintenance::until_whole;
@@ -161,6 +161,10 @@ impl Run<'_> {
         let judges_agent =
             changes_agent && !needs_others && self.check_agent(machine, Duration::ZERO).is_ok();
         let now = self.ctl.survey()?;
+        // If no host admits applications, this change is not the cause, and the check at the end reports it.
+        let has_served = self.site.machines.iter().any(|it| {
+            now.members().any(|member| it.has(member) && member.answers()) && self.admits(it, &now).is_ok()
+        });
         self.prove(machine, |trial| {
             self.send_fallback(machine, names, now.members().filter(|it| machine.has(it)))?;
             self.reload(machine, names)?;
@@ -179,8 +183,16 @@ impl Run<'_> {
             self.restart(
                 |it| machine.has(it) && plan::awaits_restart(it),
                 |_, unit| trial.restart(&unit.name),
-            )
+            )?;
+            if has_served {
+                self.admits(machine, &self.ctl.survey()?)?;
+            }
+            Ok(())
         })
+    }
+
+    fn admits(&self, machine: &Machine, now: &Deployment) -> Result {
+        applications::demand_entry(self.ctl, &self.site.folder, now.members().filter(|it| machine.has(it)))
     }
 
     /// Restarts the members whose settings still need that, as after a run that was killed.

@@ -43,6 +43,10 @@ pub fn describe(ctl: &Ctl, folder: &Folder, hosts: &[Host]) {
             "*** A cache evicts keys, and a failure may cost all of them. Keep no queues or locks in it.",
         );
     }
+    let takers = Vec::from_iter(blueprint.backup_hosts().filter(|host| hosts.contains(host)));
+    if !takers.is_empty() {
+        out.say(format_args!("Nightly backups go to /var/lib/redoubt-backups on {}.", joined(takers, ", ")));
+    }
     describe_entrance(ctl, folder);
     match (blueprint.tls, &blueprint.passwords, &blueprint.sentinels) {
         (false, None, _) => {
@@ -74,6 +78,14 @@ fn describe_zones(ctl: &Ctl, blueprint: &Blueprint) {
         ctl.out.say(format_args!(
             "The files let site {serving} serve, and site {standby} stand by (--serving-site)."
         ));
+    }
+    if blueprint.needs_two_zones {
+        ctl.out.say("Each acknowledged write is in two zones (--min-sync-zones).");
+    } else if blueprint.has_set() && blueprint.data_zones() > 1 {
+        ctl.out.say(
+            "*** While a line between zones stalls, writes are in one zone only, and its loss costs them. \
+             `redoubtctl config set min-sync-zones 2` refuses them instead.",
+        );
     }
     let warnings = blueprint.zone_warnings();
     warnings.iter().for_each(|warning| ctl.out.say(printable(&format!("*** {warning}"))));
@@ -192,7 +204,9 @@ pub fn print_commands(ctl: &Ctl, folder: &Folder, hosts: &[Host], gone: &[IpAddr
         "Or do it by hand. On this machine, once Redoubt is installed on the hosts".to_owned(),
         copies,
     )];
-    for alike in groups(hosts) {
+    for alike in
+        hosts.chunk_by(|one, next| one.nodes == next.nodes && starts(folder, one) == starts(folder, next))
+    {
         let commands = starts(folder, &alike[0]);
         alike.iter().for_each(|host| record["on_host"][&host.name] = json!(commands));
         if alike == hosts {
@@ -245,6 +259,9 @@ fn starts(folder: &Folder, host: &Host) -> Vec<String> {
         );
         commands.extend(archive::drop_in(&url).map(|text| write_drop_in(archive::UNIT, "store", &text)));
         units.push(archive::UNIT.into());
+    }
+    if blueprint.backup_hosts().any(|taker| taker == host) {
+        units.push("redoubt-backup.timer".into());
     }
     commands.push(format!("sudo systemctl enable --now {}", units.join(" ")));
     commands

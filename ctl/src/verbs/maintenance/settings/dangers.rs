@@ -1,9 +1,10 @@
-//! The dangers of new values of directives to a running deployment. `config set` and `deploy` both ask here. No I/O.
+//! The dangers of new values of directives to a running deployment. `config set` and `deploy` both ask here.
 
 use std::collections::BTreeSet;
 
 use redoubt_admin::deployment::{Deployment, Node};
 use redoubt_admin::link::Fields;
+use redoubt_admin::terminal::Terminal;
 use redoubt_wire::directives::memory;
 
 use crate::folder::cache::is_cache;
@@ -26,6 +27,18 @@ pub enum Danger {
     /// The change costs keys or writes that the deployment has or takes now.
     Loss(String),
     Risk(String),
+}
+
+/// Warns of the dangers, and returns the losses among them that the operator has not allowed.
+pub fn forbidden(out: &Terminal, dangers: BTreeSet<Danger>, allows_loss: bool) -> Vec<String> {
+    let mut losses = Vec::new();
+    for danger in dangers {
+        match danger {
+            Danger::Loss(text) if !allows_loss => losses.push(text),
+            Danger::Loss(text) | Danger::Risk(text) => out.warn(text),
+        }
+    }
+    losses
 }
 
 /// The dangers of giving a node these values, all at once.
