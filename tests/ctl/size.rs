@@ -75,13 +75,18 @@ async fn with_our_sentinel_nodes_may_use_huge_pages_and_take_no_snapshots_by_the
 }
 
 #[tokio::test]
-async fn with_our_sentinel_the_end_of_the_append_only_file_gets_a_warning_until_there_are_save_points() {
+async fn with_our_sentinel_the_end_of_the_append_only_file_is_refused_until_there_are_save_points() {
     let mut site = Site::start(Mode::Sentinel).await;
     site.healthy(&[]).await.unwrap();
     let turn_off = ["config", "set", "appendonly", "no", "--dry-run"];
     site.ctl(&turn_off)
         .await
         .ends(0, &["keep nothing on disk", "`redoubtctl config set save 3600 1 300 100`"]);
+    site.write().await.unwrap();
+    site.ctl(&["config", "set", "appendonly", "no", "--yes"])
+        .await
+        .ends(1, &["keep nothing on disk", "--allow-loss", "Nothing was changed"]);
+    site.ctl(&[&turn_off[..], &["--allow-loss"]].concat()).await.ends(0, &["keep nothing on disk"]);
     site.ctl(&["config", "set", "save", "3600", "1", "300", "100", "--yes"]).await.ends(0, &[]);
     let plan = site.ctl(&turn_off).await;
     assert!(!(plan.ends(0, &[]).out.clone() + &plan.err).contains("keep nothing"));

@@ -239,8 +239,10 @@ fn with_netns_status_follows_a_new_declaration_until_it_is_in_force() {
             let password = site.out().join("application/password");
             let revoked = fs::read_to_string(&password).unwrap();
             fs::write(&password, "later").unwrap();
-            let change =
-                format!("user set application resetpass --password-file {} --yes", password.display());
+            let change = format!(
+                "user set application resetpass --password-file {} --unsaved --yes",
+                password.display()
+            );
             site.until(&change, 0, "").await;
             site.lose_volume(2);
             site.boot(2);

@@ -98,6 +98,7 @@ fn with_netns_a_running_cache_gets_simple_logins_and_evicts() {
             (NODE, &*auth, "SET key 1", "OK"),
             (NODE, &hello, "GET key", "OK"),
             (NODE, &auth, "CONFIG GET requirepass,REPLICAOF no one", "NOPERM"),
+            (NODE, &auth, "MIGRATE 10.0.0.2 6379 key 0 1,SCRIPT DEBUG NO", "NOPERM"),
             (NODE, &auth.replace(' ', " replica "), "PING", "NOAUTH"),
             (NODE, "AUTH watching", "PING", "NOAUTH"),
             (NODE, "PING", "GET key", "NOAUTH"),
@@ -119,7 +120,18 @@ fn with_netns_a_running_cache_gets_simple_logins_and_evicts() {
         }
 
         fs::write(&file, "newer").unwrap();
-        for (step, with_the_old) in [("add", "OK"), ("drop-old", "WRONGPASS")] {
+        let on_a_host = site.scratch.path().join("on-a-host");
+        let copy = std::process::Command::new("cp").arg("-r").arg(site.folder(0)).arg(&on_a_host).status();
+        assert!(copy.unwrap().success());
+        for line in
+            [format!("password add application --password-file {file}"), "user delete application".into()]
+        {
+            let line = format!("{line} --yes --config {}/redoubtctl.conf", on_a_host.display());
+            site.until(&line, 1, "would take the old passwords and rights again").await;
+        }
+        site.until(&format!("password drop-old application --password-file {file} --yes"), 1, "--deploy")
+            .await;
+        for (step, with_the_old) in [("add", "OK"), ("drop-old --unsaved", "WRONGPASS")] {
             site.until(&format!("password {step} application --password-file {file} --yes"), 0, "[OK]").await;
             for address in [NODE, SENTINEL] {
                 assert_eq!(site.outcome(address, "AUTH newer", "INFO"), "OK");

@@ -18,7 +18,7 @@ pub struct Gaps {
     /// Change the other members, although some do not answer
     #[arg(long)]
     pub skip_down: bool,
-    /// Also change members that have no file, and lose the change at their next start
+    /// Also change members whose files do not get the change, and that lose it at their next start or with their disk
     #[arg(long)]
     pub unsaved: bool,
 }

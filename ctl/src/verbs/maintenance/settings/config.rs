@@ -14,7 +14,7 @@ use redoubt_sentinel::core::options;
 use redoubt_wire::glob::glob_match;
 
 use super::change::{Gaps, Reached, Saves, Step, carry_out, reach, report, words};
-use super::dangers::{self, Danger};
+use super::dangers;
 use super::logins::{self, Purpose, or_default};
 use super::{Kind, Row, declare, name_unknown, read_secret, rules, show, verdict};
 use crate::ctl::Ctl;
@@ -93,6 +93,9 @@ struct Set {
     /// Set it on the Sentinels, if nodes have a directive of the same name
     #[arg(long)]
     sentinels: bool,
+    /// Apply a value that evicts keys, refuses writes, or keeps no data on disk
+    #[arg(long)]
+    allow_loss: bool,
     #[command(flatten)]
     gaps: Gaps,
 }
@@ -232,6 +235,7 @@ pub(super) fn set_to(ctl: &Ctl, name: &str, value: String) -> Result {
         value: vec![value],
         password_file: None,
         sentinels: false,
+        allow_loss: false,
         gaps: Gaps::default(),
     };
     set(ctl, &ctl.survey()?, &args)
@@ -292,13 +296,20 @@ fn set(ctl: &Ctl, deployment: &Deployment, args: &Set) -> Result {
         Kind::Sentinels if is_of_a_sentinel(name) => Key::sentinel(name, ""),
         _ => name.into(),
     };
+    if is_secret(name) && !args.gaps.unsaved {
+        declare::demand_folder(ctl, deployment)?;
+    }
     declare::prepare(ctl, deployment, |folder| declare::check_directive(folder, kind, &key))?;
     let new = Fields::from([(name.to_owned(), value.clone())]);
     let mut found = BTreeSet::from_iter(dangers::of_timeout(name, &value));
     for node in deployment.nodes.iter().filter(|node| kind == Kind::Nodes && node.config.is_some()) {
         found.extend(dangers::of_node(deployment, node, &new));
     }
-    found.iter().for_each(|(Danger::Loss(text) | Danger::Risk(text))| ctl.out.warn(text));
+    let losses = dangers::forbidden(&ctl.out, found, args.allow_loss);
+    if !losses.is_empty() {
+        let why = printable_error!("{} To go on all the same, pass --allow-loss.", losses.join(" "));
+        return Err(why.before_changes());
+    }
     let shown = if is_secret(name) && !value.is_empty() { "(secret)".into() } else { format!("{value:?}") };
     let plan = [
         format!("Set `{name}` to {shown} on {} {}.", members.len(), kind.name()),

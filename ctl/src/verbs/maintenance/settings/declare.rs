@@ -1,6 +1,7 @@
 //! Writes what `config`, `user` and `password` have changed on the members into the folder of `init`.
 //!
-//! These verbs know the folder if their `redoubtctl.conf` lies in it. Otherwise they say what is left to do.
+//! These verbs know the folder if their `redoubtctl.conf` lies in it. Otherwise they say what is left to do, or refuse
+//! if a password or a right is at stake: a member that loses its state has only what its files declare.
 
 use redoubt_admin::deployment::Deployment;
 use redoubt_admin::link::users;
@@ -31,6 +32,19 @@ fn folder_of(ctl: &Ctl, deployment: &Deployment) -> Result<Option<Folder>> {
     let blueprint = &folder.blueprint;
     let is_ours = blueprint.hosts.iter().any(|host| deployment.named(&host.at(blueprint.ports[0])).is_ok());
     Ok(is_ours.then_some(folder))
+}
+
+/// Fails if members only read their files, and the verb knows no folder through which those get the change.
+pub(super) fn demand_folder(ctl: &Ctl, deployment: &Deployment) -> Result {
+    if !is_needed(deployment) || folder_of(ctl, deployment).map_err(Error::before_changes)?.is_some() {
+        return Ok(());
+    }
+    let why = error!(
+        "The members only read their files, so one that loses its disk would take the old passwords and rights again. \
+         Run this with the folder of `init` as --config. If you keep the files in another way, change them there, or pass \
+         --unsaved and change them afterwards."
+    );
+    Err(why.before_changes())
 }
 
 /// Fails, before any member changes, if the folder cannot be read or written, or does not pass `check`.
@@ -70,7 +84,7 @@ pub(super) fn keep(ctl: &Ctl, deployment: &Deployment, edit: impl FnOnce(&mut Fo
     apply(&mut folder, edit).map_err(|why| failed(&why))?;
     if !ctl.is_step {
         ctl.out.say(format_args!(
-            "The folder has the change too. `{}` brings it into the hosts' files.",
+            "The folder has the change too. Run `{}` now: a member that loses its disk goes by the hosts' files.",
             folder.deploy_command()
         ));
     }

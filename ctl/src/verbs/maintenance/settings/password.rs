@@ -64,7 +64,7 @@ pub(super) struct User {
     /// Change only the Sentinels' user. Without this they are included if they share a password with the nodes
     #[arg(long)]
     pub sentinels: bool,
-    /// Also change members that have no file, and lose the change at their next start
+    /// Also change members whose files do not get the change, and that lose it at their next start or with their disk
     #[arg(long)]
     pub unsaved: bool,
 }
@@ -106,6 +106,13 @@ pub fn run(ctl: &mut Ctl, args: &Arguments, deploy: Deploy) -> Result {
     let no_folder = "--deploy needs the folder of `init`. Pass it as --config.";
     let folder =
         change.deploy.then(|| ctl.file.as_deref().and_then(Folder::around).ok_or(no_folder)).transpose()?;
+    if step == Step::DropOld && !change.deploy && !change.user.unsaved && has_folder(ctl, &ctl.survey()?) {
+        let why = error!(
+            "The hosts' files would keep the old password, and a member that loses its disk would take it again. Pass \
+             --deploy. If you copy the folder to the hosts in another way, pass --unsaved and do that afterwards."
+        );
+        return Err(why.before_changes());
+    }
     let password = read_secret(ctl, change.password_file.as_deref(), "the new password")?;
     take(ctl, step, &change.user, password, args.target.address()?.is_some())?;
     match folder.filter(|_| !ctl.dry_run) {
@@ -118,6 +125,11 @@ pub fn run(ctl: &mut Ctl, args: &Arguments, deploy: Deploy) -> Result {
         }
         None => Ok(()),
     }
+}
+
+/// Whether a change also goes into the folder of `init`.
+fn has_folder(ctl: &Ctl, deployment: &Deployment) -> bool {
+    ctl.file.as_deref().and_then(Folder::around).is_some() && declare::is_needed(deployment)
 }
 
 /// Takes one step of a change. `has_address` says that the command line has named the deployment.
@@ -185,6 +197,9 @@ impl<'a> Rotation<'a> {
         let saves = if replicates { Saves::Directives } else { Saves::Users };
         let gaps = Gaps { unsaved: change.unsaved, ..Gaps::default() };
         kinds.iter().try_for_each(|kind| gaps.allow(ctl, deployment, *kind, saves))?;
+        if !change.unsaved {
+            declare::demand_folder(ctl, deployment)?;
+        }
         declare::prepare(ctl, deployment, |folder| {
             kinds.iter().try_for_each(|kind| {
                 declare::check_user(folder, *kind, user, true)?;
@@ -263,7 +278,7 @@ impl<'a> Rotation<'a> {
                 one.member
             ));
         }
-        if !self.has_folder() || self.awaits_deploy() {
+        if !has_folder(self.ctl, self.deployment) || self.awaits_deploy() {
             user::warn_of_agents(ctl, self.deployment, self.holding(), user)?;
         }
         let last = format!(
@@ -418,11 +433,6 @@ impl<'a> Rotation<'a> {
             .then(|| OwnFile { path: path.clone(), lines: lines.into_iter().map(wanted).collect() }))
     }
 
-    /// Whether the change also goes into the folder of `init`.
-    fn has_folder(&self) -> bool {
-        self.ctl.file.as_deref().and_then(Folder::around).is_some() && declare::is_needed(self.deployment)
-    }
-
     /// Whether the files of some host still lack the user's new password.
     fn awaits_deploy(&self) -> bool {
         let key = Key::user(self.user);
@@ -435,7 +445,7 @@ impl<'a> Rotation<'a> {
         for one in self.holding() {
             hosts.extend(logins::client_hosts(one, self.user)?);
         }
-        if self.has_folder() {
+        if has_folder(self.ctl, self.deployment) {
             // The agents and the archivers get their passwords from the folder.
             let is_internal = ["agent", "vip", DEFAULT_USER].contains(&self.user) || !self.logins.is_empty();
             hosts.retain(|host| !is_internal || !self.deployment.hosts().contains(&host.as_str()));
@@ -452,7 +462,7 @@ impl<'a> Rotation<'a> {
         out.say("*** These are out of reach. Give them the new password if they log in as this user:");
         out.say(printable(&format!("  - applications and monitoring ({connected})")));
         out.record("client_hosts", hosts);
-        if self.has_folder() {
+        if has_folder(self.ctl, self.deployment) {
             return Ok(());
         }
         if !self.deployment.sentinels.is_empty() {

@@ -208,6 +208,11 @@ fn change(
     rules: Option<&[String]>,
 ) -> Result {
     gaps.allow(ctl, deployment, kind, Saves::Users)?;
+    // The files cannot give a new user more than it has.
+    let exists = kind.members(deployment).into_iter().any(|member| rules::of(member, name).is_some());
+    if exists && !gaps.unsaved {
+        super::declare::demand_folder(ctl, deployment)?;
+    }
     super::declare::prepare(ctl, deployment, |folder| {
         super::declare::check_user(folder, kind, name, rules.is_some())
     })?;
