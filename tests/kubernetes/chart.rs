@@ -186,6 +186,13 @@ fn with_helm_wrong_values_are_refused_by_name() {
         ("auth.users.a.keys={admin-password},auth.users.a.rules=+get", "`auth.users.a.keys`"),
         ("auth.users.a.keys={k},auth.users.a.rules=>secret", "only rights"),
         ("auth.users.a.keys={k}", "rules"),
+        ("mode=cluster,replicas=2,zoneLabel=zone", "Set `minSyncZones`"),
+        ("cache=true,minSyncZones=2", "no in-sync set"),
+        ("minSyncZones=3", "minSyncZones"),
+        (
+            "auth.users.a.keys={k},auth.users.a.rules=+get,auth.users.A.keys={l},auth.users.A.rules=+get",
+            "would share",
+        ),
         ("shards=3", "Only a cluster"),
         ("replicas=2", "three pods"),
         ("mode=cluster,shards=0", "shards"),
@@ -327,4 +334,47 @@ fn with_helm_each_namespace_has_its_own_archive_and_the_application_takes_furthe
         files.contains("s3://b/p/drill/redoubt?region=r") && files.contains("+role +client|list"),
         "{files}"
     );
+}
+
+#[test]
+fn with_helm_named_zones_keep_each_write_in_two_unless_the_values_choose_one() {
+    for (values, expected) in [
+        ("mode=sentinel", None),
+        ("zoneLabel=zone", Some("2")),
+        ("zoneField=metadata.labels.zone", Some("2")),
+        ("zoneLabel=zone,cache=true", None),
+        ("zoneLabel=zone,minSyncZones=1", Some("1")),
+        ("zoneLabel=zone,mode=cluster,replicas=2,minSyncZones=2", Some("2")),
+    ] {
+        let set = object(&must(render(values)), "StatefulSet");
+        let file = set["spec"]["template"]["metadata"]["annotations"]["redoubt/node.conf"].as_str().unwrap();
+        assert_eq!(file.lines().find_map(|line| line.strip_prefix("min-sync-zones ")), expected, "{values}");
+    }
+}
+
+#[test]
+fn with_helm_the_secret_of_a_user_has_nothing_of_the_members_or_of_other_users() {
+    let rendered = must(render("auth.users.Re_ports.keys={k},auth.users.Re_ports.rules=+get"));
+    let data = |name: &str| {
+        let mut secrets = objects(&rendered).filter(|it| it["kind"] == "Secret");
+        secrets.find(|it| it["metadata"]["name"] == name).unwrap()["data"].take()
+    };
+    let (passwords, authority) = (data("redoubt-auth"), &data("redoubt-tls")["ca.crt"]);
+    assert_eq!(data("redoubt-application"), json!({"password": passwords["password"], "ca.crt": authority}));
+    assert_eq!(data("redoubt-user-re-ports"), json!({"k": passwords["k"], "ca.crt": authority}));
+}
+
+#[test]
+fn with_helm_a_restore_puts_the_replaced_data_on_a_claim_or_nowhere() {
+    let bucket = "backup.claim=b,archive.url=s3://b?region=r,archive.existingSecret=s";
+    for (values, of_archiver) in [(ALL_PARTS, "/archive"), (bucket, "/")] {
+        let rendered = must(render(values));
+        let container = |mut owner: Value| owner["spec"]["template"]["spec"]["containers"][0].take();
+        let archiver = container(object(&rendered, "Deployment"));
+        assert_eq!(archiver["workingDir"], of_archiver);
+        assert_eq!(archiver["securityContext"]["readOnlyRootFilesystem"], true);
+        let job = container(object(&rendered, "CronJob")["spec"]["jobTemplate"].take());
+        assert_eq!(job["workingDir"], "/backups");
+        assert_eq!(job["volumeMounts"].to_string().contains("/etc/redoubt-archive"), values == bucket);
+    }
 }

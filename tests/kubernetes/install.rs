@@ -137,7 +137,9 @@ fn tls_can_be_left_out(mode: Mode) {
 fn zones_come_from_the_labels_of_the_machines(mode: Mode) {
     let release = Release::installed(mode);
     let writers = Writers::start(&release);
-    release.upgrade("--set zoneLabel=topology.kubernetes.io/zone");
+    let values = "--set zoneLabel=topology.kubernetes.io/zone";
+    must(containing(release.try_upgrade(values).unwrap_err(), "Set `minSyncZones`"));
+    release.upgrade(&format!("{values},minSyncZones=2"));
     until(|| release.ctl("status --strict"));
     for zone in ["zone1", "zone2", "zone3"] {
         must(release.ctl(&format!("can-stop {zone}")));

@@ -99,7 +99,9 @@ fn upgrade_and_roll_back(mode: Mode, folder: &str, before_the_upgrade: impl Fn(&
         release.install_chart(chart.to_str().unwrap(), &format!("--set image.tag=released{shape}"));
         let writers = Writers::start(&release);
         let kinds = "statefulset,service,pvc,secret,configmap,pdb -l app.kubernetes.io/name=redoubt";
-        let objects = || release.get(kinds, ".items[*].metadata['name','uid']");
+        // The Secret for applications only has copies, and the last release has none.
+        let kinds = format!("{kinds} --field-selector metadata.name!=redoubt-application");
+        let objects = || release.get(&kinds, ".items[*].metadata['name','uid']");
         let before = objects();
         let check = |tag: &str| {
             assert!(release.of_pods("spec.containers[0].image").iter().all(|image| image.ends_with(tag)));

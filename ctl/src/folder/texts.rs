@@ -20,6 +20,9 @@ const RECOVERS: &str =
 /// No directive has the number of a master's replicas, so `rebuild` reads it after these words.
 pub const REPLICAS_NOTE: &str = "The cluster began with --replicas ";
 
+/// MIGRATE would connect to any address with the members' certificate, and a script's debugger holds up all other clients.
+const APPLICATION_RIGHTS: &str = "~* allchannels +@all -@admin -migrate -script|debug +role";
+
 /// The least rights of each user, as in `docs/security.md`.
 pub const RIGHTS: [(&str, &str); 7] = [
     ("replica", "resetchannels -@all +psync +replconf +ping"),
@@ -173,7 +176,7 @@ impl Writer<'_> {
             let follower = if blueprint.sentinels.is_some() { "replica" } else { "member" };
             let mut lines = vec![
                 line("requirepass", &passwords.nodes),
-                user_with("application", &passwords.application, "~* allchannels +@all -@admin +role"),
+                user_with("application", &passwords.application, APPLICATION_RIGHTS),
                 // A replica asks its master for ROLE to answer the health check `/replica?lag=`.
                 user(follower, &passwords.replica) + " +role",
             ];

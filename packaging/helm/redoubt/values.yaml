@@ -89,6 +89,9 @@ spread:
 zoneLabel: ""
 # Without that label, this field of the pod is its zone. So each machine counts as one.
 zoneField: spec.nodeName
+# With 2, a master refuses writes rather than acknowledge them in one zone only. With 1 it goes on. The default is 2 if you
+# name zones with one of the two values above, and you have to choose if a shard may not be in three.
+minSyncZones: null
 nodeSelector: {}
 tolerations: []
 affinity: {}

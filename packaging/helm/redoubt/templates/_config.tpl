@@ -3,8 +3,13 @@ The settings of nodes and Sentinels: those of `redoubtctl init`, as tests/kubern
 They are part of the pod's template, so a mistake in new settings reaches only the first pod of a rollout.
 */}}
 
+{{/* Not empty if the values name zones. Otherwise each machine counts as one. */}}
+{{- define "redoubt.hasZones" -}}
+{{ if or .Values.zoneLabel (ne .Values.zoneField "spec.nodeName") }}yes{{ end }}
+{{- end }}
+
 {{- define "redoubt.silentHostMs" -}}
-{{ div .Values.downAfterMs 10 | max (empty .Values.zoneLabel | ternary 300 800) }}
+{{ div .Values.downAfterMs 10 | max (include "redoubt.hasZones" . | empty | ternary 300 800) }}
 {{- end }}
 
 {{- define "redoubt.server" -}}
@@ -50,6 +55,9 @@ maxmemory-policy noeviction
 runtime-dir /run/redoubt
 target-sync-replicas 1
 sync-when-alone yes
+{{- if or .Values.minSyncZones (include "redoubt.hasZones" .) }}
+min-sync-zones {{ .Values.minSyncZones | default 2 | int }}
+{{- end }}
 {{- end }}
 disable-thp no
 maxmemory {{ int .Values.maxmemoryMb }}mb

@@ -47,11 +47,16 @@ redoubt{{ with .Values.nameOverride }}-{{ . }}{{ end }}
 
 {{/* The clients' users as JSON, in the form of `auth.users`. */}}
 {{- define "redoubt.users" -}}
-{{- $application := dict "keys" .Values.auth.applicationKeys "rules" (print "~* allchannels +@all -@admin +role " (.Values.auth.applicationRules | default "")) -}}
+{{- $application := dict "keys" .Values.auth.applicationKeys "rules" (print "~* allchannels +@all -@admin -migrate -script|debug +role " (.Values.auth.applicationRules | default "")) -}}
 {{ merge (dict "application" $application) (.Values.auth.users | default dict) | toJson }}
 {{- end }}
 
-{{/* The keys in that Secret which no client may know, with spaces between them. */}}
+{{/* The Secret for the clients of one user. It takes the root and the user's name. */}}
+{{- define "redoubt.clientSecret" -}}
+{{ include "redoubt.name" (first .) }}-{{ if ne (last .) "application" }}user-{{ end }}{{ regexReplaceAll "[^a-z0-9]+" (last . | lower) "-" | trimSuffix "-" | default "0" }}
+{{- end }}
+
+{{/* The keys in the members' Secret which no client may know, with spaces between them. */}}
 {{- define "redoubt.innerKeys" -}}
 admin-password replica-password
 {{- if eq .Values.mode "sentinel" }} sentinel-admin-password sentinel-password peer-password trust-secret{{ end }}

@@ -33,8 +33,8 @@ spec:
           {{- include "redoubt.container" $ | nindent 10 }}
           command: [redoubtctl, archive, {{ $verb }}]
           env: [{name: REDOUBTCTL_PROBE_TIMEOUT, value: 5s}]
-          # A restore puts its backup of the replaced data here.
-          workingDir: /tmp
+          # A restore puts its backup of the replaced data here. Without a volume that outlasts the pod, it cannot, and refuses.
+          workingDir: {{ empty $.Values.archive.claim | ternary "/" "/archive" }}
           resources: {{ toJson $.Values.resources.jobs }}
           volumeMounts:
             - {name: files, mountPath: /etc/redoubt}

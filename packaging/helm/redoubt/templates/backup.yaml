@@ -1,4 +1,6 @@
 {{- if .Values.backup.claim }}
+{{- /* A Job from this template restores from a bucket, since the archiver's pod has no place for the data that it replaces. */}}
+{{- $readsBucket := and (.Values.archive).url (not (.Values.archive).claim) }}
 apiVersion: batch/v1
 kind: CronJob
 metadata:
@@ -22,13 +24,20 @@ spec:
               {{- include "redoubt.container" . | nindent 14 }}
               command: [redoubtctl, --probe-timeout=5s]
               args: [backup, /backups/{{ include "redoubt.name" . }}, --keep={{ .Values.backup.keep }}, --max-age={{ .Values.backup.maxAge }}]
+              workingDir: /backups
               resources: {{ toJson .Values.resources.jobs }}
               volumeMounts:
                 - {name: files, mountPath: /etc/redoubt}
                 - {name: backups, mountPath: /backups}
                 - {name: tmp, mountPath: /tmp}
+                {{- if $readsBucket }}
+                - {name: secret, mountPath: /etc/redoubt-archive}
+                {{- end }}
           volumes:
             {{- include "redoubt.files" . | nindent 12 }}
             - {name: tmp, emptyDir: {}}
             - {name: backups, persistentVolumeClaim: {claimName: {{ quote .Values.backup.claim }}}}
+            {{- if $readsBucket }}
+            - {name: secret, secret: {secretName: {{ quote .Values.archive.existingSecret }}, defaultMode: 288}}
+            {{- end }}
 {{- end }}

@@ -119,6 +119,34 @@
 {{- fail (printf "A volume of %s cannot hold a node's %d MB of data. Raise `storage.size`, best to %dGi." .Values.storage.size (div $memory 0x100000) (divf (mul $memory 4) 0x1p30 | ceil | int)) }}
 {{- end }}
 
+{{- if and .Values.cache .Values.minSyncZones }}
+{{- fail "A cache has no in-sync set. Leave `minSyncZones` out." }}
+{{- end }}
+{{- /* Two zones for each write are the default only where the loss of a zone leaves two. */}}
+{{- $hasChosen := or .Values.cache .Values.minSyncZones (include "redoubt.setting" (list "min-sync-zones" .Values.nodeConfig)) }}
+{{- if and (include "redoubt.hasZones" .) (not $hasChosen) }}
+{{- $formerFile := dig "spec" "template" "metadata" "annotations" "redoubt/node.conf" "" $first }}
+{{- $doubt := "" }}
+{{- if lt (int .Values.replicas) 3 }}
+{{- $doubt = "A shard of two pods is in two zones at most." }}
+{{- else if $formerFile }}
+{{- if ne (include "redoubt.setting" (list "min-sync-zones" $formerFile)) "2" }}
+{{- $doubt = "The volumes of the running pods may be in fewer than three zones." }}
+{{- end }}
+{{- else if .Values.zoneLabel }}
+{{- $zones := dict }}
+{{- range (lookup "v1" "Node" "" "").items }}
+{{- with get (.metadata.labels | default dict) $.Values.zoneLabel }}{{ $_ := set $zones . true }}{{ end }}
+{{- end }}
+{{- if and $zones (lt (len $zones) 3) }}
+{{- $doubt = "The machines are in fewer than three zones." }}
+{{- end }}
+{{- end }}
+{{- with $doubt }}
+{{- fail (printf "%s Set `minSyncZones`. With 2, a master refuses writes while it reaches no replica in another zone. With 1 it goes on, and the loss of its zone then costs those writes." .) }}
+{{- end }}
+{{- end }}
+
 {{- /* These two reach running pods at once. */}}
 {{- if and (or .Values.auth.simpleLogin .Values.startApart) (dig "metadata" "labels" "helm.sh/chart" "" $first | regexMatch "-0[.]3[.][0-9]+$") }}
 {{- fail "The running members of 0.3 know neither `auth.simpleLogin` nor `startApart`. Upgrade without them first." }}

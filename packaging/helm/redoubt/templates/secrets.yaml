@@ -1,6 +1,7 @@
 {{- /* Generated Secrets are read back at each upgrade. Like the volumes, they outlive the release. */}}
 {{- $name := include "redoubt.name" . }}
 {{- $written := dict }}
+{{- $forAllClients := dict }}
 {{- if not .Values.auth.existingSecret }}
 {{- $kept := (lookup "v1" "Secret" .Release.Namespace (include "redoubt.authSecret" .)).data | default dict }}
 {{- $keys := include "redoubt.passwordKeys" . | splitList " " }}
@@ -68,6 +69,31 @@ metadata:
 data:
   {{- toYaml $data | nindent 2 }}
 {{- $_ := set $written "tls.crt" (get $data "tls.crt") }}
+{{- $_ := set $forAllClients "ca.crt" (get $data "ca.crt") }}
+{{- end }}
+
+{{- $names := dict }}
+{{- range $user, $it := include "redoubt.users" . | fromJson }}
+{{- $secret := include "redoubt.clientSecret" (list $ $user) }}
+{{- with get $names $secret }}
+{{- fail (printf "The users %s and %s would share the Secret %s. Rename one in `auth.users`." . $user $secret) }}
+{{- end }}
+{{- $_ := set $names $secret $user }}
+{{- $data := deepCopy $forAllClients }}
+{{- range $key := $it.keys }}
+{{- with get $written $key }}{{ $_ := set $data $key . }}{{ end }}
+{{- end }}
+{{- if $data }}
+---
+# Copies of all that this user's clients need, and of nothing else. Members do not read it.
+apiVersion: v1
+kind: Secret
+metadata:
+  name: {{ $secret }}
+  {{- include "redoubt.metadata" $ | nindent 2 }}
+data:
+  {{- toYaml $data | nindent 2 }}
+{{- end }}
 {{- end }}
 ---
 {{ include "redoubt.rollbackCheck" (list . $written) }}
