@@ -172,10 +172,10 @@ pub struct Persistence {
 pub struct AsideFigures {
     /// Data are being written aside right now.
     pub in_progress: bool,
-    /// The last data to be set aside could not be written.
+    /// The last data to be set aside could not be written. While they are `in_progress`, they wait for room.
     pub failed: bool,
-    /// The one set-aside file that is kept.
-    pub file: Option<AsideFile>,
+    /// The set-aside files that exist, the newest last.
+    pub files: Vec<AsideFile>,
     /// The number of damaged files and folders that the node keeps.
     pub damaged: redoubt_wire::damaged::Tally,
 }

@@ -64,7 +64,9 @@ record! {
         Option<u64>: rdb_last_load_keys_loaded, backup_last_time;
         u32: backup_max_age;
         String: aside_file, vip_moved;
-        u64: damaged_files, damage_last_time;
+        bool: aside_in_progress;
+        Health: aside_last_status;
+        u64: aside_files, damaged_files, damage_last_time;
         // The archive. Each master that expects an archiver has the first.
         Option<u64>: archive_lag_seconds;
         u64: archive_silent_seconds, archive_reach_time, archive_gap_time;
@@ -80,7 +82,7 @@ record! {
         String: master_host, master_sync_held;
         u16: master_port;
         Health: master_link_status;
-        Option<u64>: master_link_down_since_seconds, slave_repl_offset, slave_priority;
+        Option<u64>: master_link_down_since_seconds, master_last_io_seconds_ago, slave_repl_offset, slave_priority;
         u64: master_sync_read_bytes, master_failed_commands;
         bool: master_sync_in_progress, replica_may_differ, replica_keys_differ;
         Option<bool>: replica_announced;
@@ -90,6 +92,7 @@ record! {
         Option<u64>: insync_replicas, insync_zones;
         u64: insync_epoch;
         Option<u64>: master_data_time_ms;
+        u64: master_moving_slots;
         Option<Raise>: set_raised;
         // Clusters and Sentinels.
         bool: cluster_enabled, sentinel_tilt;

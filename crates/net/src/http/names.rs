@@ -253,6 +253,7 @@ const OWN_SAME: &[&str] = &[
     "aof_rewrites_consecutive_failures",
     "aside_in_progress",
     "aside_last_status",
+    "aside_files",
     "damaged_files",
     "archive_lag_seconds",
     "archive_silent_seconds",
@@ -376,6 +377,7 @@ const LEFT_OUT: &[&str] = &[
     "insync_site",
     "insync_serving_site",
     "master_data_time_ms",
+    "master_moving_slots",
     // Clocks, and the rates and shares that Prometheus computes from other metrics.
     "server_time_usec",
     "lru_clock",
