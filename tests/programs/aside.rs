@@ -157,3 +157,88 @@ async fn the_advice_on_a_snapshot_that_the_append_only_file_hides_brings_its_dat
     node.restart().await.unwrap();
     assert_eq!(keys(&node).await, ["backup"]);
 }
+
+#[tokio::test]
+async fn a_replica_that_cannot_set_its_data_aside_waits_and_does_not_exit_without_them() {
+    let scratch = scratch();
+    let master = start(&scratch, "master", &["save \"\""]).await;
+    let node = start(&scratch, "node", &["save 3600 1"]).await;
+    set(&master, "theirs").await;
+    set(&node, "own").await;
+    // A folder with the name of the temporary file fails the write, as a full disk does.
+    let obstacle = node.dir().join(format!("temp-0.{}.rdb", node.pid().unwrap()));
+    std::fs::create_dir(&obstacle).unwrap();
+    let () = node.ask(&["REPLICAOF", "127.0.0.1", &master.port().to_string()]).await.unwrap();
+    logged(&node, "cannot be set aside yet").await;
+    assert_eq!(node.info("persistence").await.unwrap()["loading"], "1");
+    assert!(node.ask::<()>(&["SHUTDOWN"]).await.is_err());
+    logged(&node, "wait for room on its disk, can't exit").await;
+
+    std::fs::remove_dir(obstacle).unwrap();
+    node.follows(&master, LIMIT).await.unwrap();
+    assert_eq!(keys(&node).await, ["theirs"]);
+    assert_eq!(keys_aside(&scratch, &node).await, ["own"]);
+}
+
+/// Turns the append-only file on at run time, and waits for its base.
+async fn turn_file_on(node: &Server) {
+    let () = node.ask(&["CONFIG", "SET", "appendonly", "yes", "appendfsync", "always"]).await.unwrap();
+    logged(node, "Background AOF rewrite finished successfully").await;
+}
+
+#[tokio::test]
+async fn an_append_only_file_that_was_turned_on_at_run_time_is_loaded_after_a_kill() {
+    let scratch = scratch();
+    for (name, line, is_on) in [("silent", "save 3600 1", "1"), ("stated", "appendonly no", "0")] {
+        let mut node = start(&scratch, name, &["save 3600 1", line]).await;
+        set(&node, "old").await;
+        let () = node.ask(&["SAVE"]).await.unwrap();
+        turn_file_on(&node).await;
+        set(&node, "new").await;
+        node.kill().unwrap();
+        node.restart().await.unwrap();
+        assert_eq!(keys(&node).await, ["new", "old"], "{name}");
+        assert_eq!(node.info("persistence").await.unwrap()["aof_enabled"], is_on, "{name}");
+
+        set(&node, "third").await;
+        node.terminate().await.unwrap();
+        node.restart().await.unwrap();
+        assert_eq!(keys(&node).await, ["new", "old", "third"], "{name}");
+    }
+}
+
+#[tokio::test]
+async fn a_snapshot_that_was_saved_while_the_append_only_file_was_off_is_loaded() {
+    let scratch = scratch();
+    let mut node = start(&scratch, "node", &["save 3600 1", "appendonly yes", "appendfsync always"]).await;
+    set(&node, "old").await;
+    let () = node.ask(&["CONFIG", "SET", "appendonly", "no"]).await.unwrap();
+    set(&node, "new").await;
+    node.terminate().await.unwrap();
+    node.restart().await.unwrap();
+    assert_eq!(keys(&node).await, ["new", "old"]);
+
+    set(&node, "third").await;
+    node.kill().unwrap();
+    node.restart().await.unwrap();
+    assert_eq!(keys(&node).await, ["new", "old", "third"]);
+}
+
+#[tokio::test]
+async fn a_backup_beside_an_append_only_file_that_is_off_is_loaded_and_a_cache_starts_empty() {
+    let scratch = scratch();
+    let other = start(&scratch, "other", &["save \"\""]).await;
+    set(&other, "backup").await;
+    let () = other.ask(&["SAVE"]).await.unwrap();
+    let mut node = start(&scratch, "node", &["save \"\"", "appendonly no"]).await;
+    turn_file_on(&node).await;
+    set(&node, "present").await;
+    node.kill().unwrap();
+    node.restart().await.unwrap();
+    assert!(keys(&node).await.is_empty());
+
+    node.terminate().await.unwrap();
+    std::fs::copy(other.dir().join("dump.rdb"), node.dir().join("dump.rdb")).unwrap();
+    node.restart().await.unwrap();
+    assert_eq!(keys(&node).await, ["backup"]);
+}

@@ -120,6 +120,13 @@ impl Dataset {
             }
             return Ok(if snapshot { Dataset::Snapshot } else { Dataset::None });
         }
+        if super::newest::is_outdated(config) {
+            warning!(
+                "{} was saved while the append-only file was off, so it has the newest data, and is loaded",
+                rdb_file(config).display()
+            );
+            return Ok(Dataset::Snapshot);
+        }
         // A damaged or lost manifest is reported when it is loaded.
         let has_files = config
             .aof_folder()
@@ -156,7 +163,7 @@ pub fn load_dataset(shared: &Shared, dataset: Dataset) -> Result<Replayed, LoadE
                 shared.aside.keep_newer_snapshot(&file, &config.dir.join(&config.appenddirname));
             }
             let replayed = load_append_only_file(shared, true)?;
-            shared.aside.clear_folder(&config, &config.aof_folder()?, true);
+            shared.aside.clear_folder(&config, &config.aof_folder()?, true)?;
             return Ok(replayed);
         }
         Dataset::SnapshotForAppendOnly => {
@@ -164,7 +171,7 @@ pub fn load_dataset(shared: &Shared, dataset: Dataset) -> Result<Replayed, LoadE
             load_snapshot(shared, Keys::Base, true).map_err(damaged)?;
             let config = shared.lock().engine.settings.config.clone();
             let mut folder = config.aof_folder()?;
-            shared.aside.clear_folder(&config, &folder, false);
+            shared.aside.clear_folder(&config, &folder, false)?;
             folder.adopt_snapshot(&file)?;
             shared.aside.note_own(&folder.manifest_path());
         }

@@ -8,6 +8,7 @@ pub mod damage;
 pub mod healing;
 pub mod leftovers;
 pub mod load;
+pub mod newest;
 pub(crate) mod reload;
 pub(crate) mod reread;
 pub mod restore;

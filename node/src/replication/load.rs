@@ -34,7 +34,7 @@ use crate::shared::{Core, Shared};
 
 /// The number of pending payload bytes above which the socket is not read.
 const PENDING_BYTES: usize = 4 << 20;
-/// The interval for checking whether a cancelled save is over.
+/// The interval for checking whether a cancelled save is over, or the old data are set aside.
 const POLL: Duration = Duration::from_millis(10);
 
 /// The handle to the thread that loads a master's snapshot.
@@ -275,7 +275,12 @@ fn load(shared: &Shared, plan: Plan, source: Source, cancel: &Cancel) -> Result<
     }
     give_up_the_old(shared, plan, cancel)?;
     // Wait until the old data are set aside and freed, so that memory is never needed for both datasets.
-    shared.aside.wait();
+    while !shared.aside.wait() {
+        if is_unwanted(&shared.lock(), cancel) {
+            return Err(LoadError::Unwanted);
+        }
+        std::thread::sleep(POLL);
+    }
     let figures = load_items(RdbLoader::open(&received.path, &options)?)?;
     let file = target.display();
     if let Err(error) = replace_snapshot(shared, &target, || std::fs::rename(&received.path, &target)) {
@@ -296,12 +301,17 @@ fn load(shared: &Shared, plan: Plan, source: Source, cancel: &Cancel) -> Result<
     Ok(figures)
 }
 
+/// Whether nobody waits for the snapshot that was received any more.
+fn is_unwanted(core: &Core, cancel: &Cancel) -> bool {
+    let awaited = core.engine.replication.link().is_some_and(|link| link.is_loading());
+    !awaited || cancel.is_ordered() || saves_to_end(core)
+}
+
 /// Removes the old dataset, once the new one is in a file.
 fn give_up_the_old(shared: &Shared, plan: Plan, cancel: &Cancel) -> Result<(), LoadError> {
     loop {
         let mut core = shared.lock();
-        let awaited = core.engine.replication.link().is_some_and(|link| link.is_loading());
-        if !awaited || cancel.is_ordered() || saves_to_end(&core) {
+        if is_unwanted(&core, cancel) {
             return Err(LoadError::Unwanted);
         }
         // A save of the old dataset must not replace the file of the new one.

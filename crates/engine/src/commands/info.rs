@@ -225,7 +225,7 @@ fn persistence(cx: &Cx<'_>, out: &mut Lines) {
         ]);
     }
     let aside = p.aside.lock();
-    let kept = aside.file.clone().unwrap_or_default();
+    let kept = aside.files.last().cloned().unwrap_or_default();
     let damage_ms =
         cx.history().latest(|record| matches!(record.event, Event::Damaged { .. }).then_some(record.time_ms));
     let damage_ms = damage_ms.filter(|time_ms| *time_ms > cx.stats().reset_at_ms);
@@ -235,6 +235,7 @@ fn persistence(cx: &Cx<'_>, out: &mut Lines) {
         ("aside_file", &kept.path.display()),
         ("aside_time", &kept.time_s),
         ("aside_size", &kept.bytes),
+        ("aside_files", &aside.files.len()),
         ("damaged_files", &aside.damaged.get()),
         ("damage_last_time", &(damage_ms.unwrap_or(0) / 1000)),
     ]);
@@ -399,7 +400,11 @@ fn debug(cx: &Cx<'_>, out: &mut Lines) {
 fn standby(cx: &Cx<'_>, out: &mut Lines) {
     let insync = &cx.replication().feed.insync;
     let time_ms = insync.data_time_ms();
-    time_ms.inspect(|ms| out.field("master_data_time_ms", ms));
+    if let Some(time_ms) = time_ms {
+        out.field("master_data_time_ms", &time_ms);
+        // Writes to these slots pass through another shard first, so that time says nothing about them.
+        out.field("master_moving_slots", &cx.resharding().recorded().len());
+    }
     if insync.stands_by() {
         let lag_ms = time_ms.map(|ms| (cx.now_ms() as u64).saturating_sub(ms));
         out.field("standby_lag_seconds", &lag_ms.map_or("-1".into(), |ms| format!("{:.3}", ms as f64 / 1e3)));

@@ -77,7 +77,7 @@ impl Resharding {
     }
 
     /// The slots whose keys a migration is responsible for.
-    pub(super) fn recorded(&self) -> SlotSet {
+    pub(crate) fn recorded(&self) -> SlotSet {
         let mut slots = SlotSet::default();
         self.migrations.records().iter().for_each(|record| slots.extend(&record.slots));
         slots
@@ -120,8 +120,8 @@ impl Data for Engine {
         self.replication.feed.insync.is_kept(mark) && self.is_kept_here(mark)
     }
 
-    fn is_kept_by_standby(&self, mark: Mark) -> bool {
-        self.replication.feed.has_standby_acked(mark)
+    fn is_kept_by_standby(&self, mark: Mark, nodes: usize) -> bool {
+        self.replication.feed.has_standby_acked(mark, nodes)
     }
 
     fn first_with_keys(&self, slots: &SlotSet) -> Option<u16> {

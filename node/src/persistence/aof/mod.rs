@@ -385,7 +385,7 @@ impl Aof {
     }
 
     /// Waits until the file that was written before is closed.
-    fn wait_closed(&self) {
+    pub(super) fn wait_closed(&self) {
         let mut slot = self.writer.lock();
         while slot.is_some() && !self.switches.lock().is_empty() {
             self.wake();

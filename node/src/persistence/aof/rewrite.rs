@@ -160,7 +160,7 @@ fn rewrite(shared: &Shared, config: &Config, mode: FileMode, cancel: &Cancel) ->
         shared.lock().engine.figures.facts.persistence.file.stale = true;
         return Err(Failed::Cancelled);
     }
-    shared.aside.clear_folder(config, &folder, mode == FileMode::On);
+    shared.aside.clear_folder(config, &folder, mode == FileMode::On)?;
     let found = folder.clone();
     let result = write_files(shared, config, mode, cancel, &mut folder);
     shared.aside.note_own(&folder.manifest_path());

@@ -3,7 +3,7 @@
 //! Either no client was told of the writes in such an end, or a power cut has torn it before it was synced. So it needs
 //! no person, and nothing reports it. The copy is for the rare case in which that reasoning fails, such as a disk that
 //! has lost a synced block. It is named `appendonly.aof.cut-UNIXMILLISECONDS`, with `.spare` after that if no client was
-//! told. A node keeps the newest [`KEPT_ENDS`] of each kind. Spare ones go sooner if the disk lacks room (`damage.rs`).
+//! told. A node keeps the newest [`KEPT_ENDS`] spare ones, or fewer if the disk lacks room (`damage.rs`). It deletes no others.
 
 use std::fs::{self, File};
 use std::io::{self, Seek, SeekFrom};
@@ -15,7 +15,7 @@ use redoubt_wire::notice;
 use crate::clock;
 use crate::persistence::sync_beside;
 
-/// The number of ends of each kind that a node keeps.
+/// The number of spare ends that a node keeps.
 const KEPT_ENDS: usize = 10;
 
 /// The kind of an end. It is part of the file's name, so that later runs know it too.
@@ -56,9 +56,11 @@ pub fn keep_end(config: &Config, kind: End, increments: &[PathBuf], mut from: u6
         .and_then(|bytes| copy.sync_all().and_then(|()| sync_beside(&kept)).map(|()| bytes))
         .inspect_err(|_| drop(fs::remove_file(&kept)))?;
     notice!("The last {bytes} bytes of the append-only file are kept as {}", kept.display());
-    for (_, oldest) in earlier.iter().rev().skip(KEPT_ENDS - 1) {
-        // A copy that cannot be removed only takes room.
-        let _ = fs::remove_file(oldest);
+    if let End::Spare = kind {
+        for (_, oldest) in earlier.iter().rev().skip(KEPT_ENDS - 1) {
+            // A copy that cannot be removed only takes room.
+            let _ = fs::remove_file(oldest);
+        }
     }
     Ok(kept)
 }
@@ -84,16 +86,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_newest_ends_of_each_kind_are_kept() {
+    fn all_torn_ends_are_kept_and_the_newest_spare_ones() {
         let folder = tempfile::tempdir().unwrap();
         let config = Config { dir: folder.path().to_path_buf(), ..Config::default() };
         let increment = folder.path().join("increment");
-        let torn = keep_end(&config, End::Torn, &[], 0).unwrap();
         for round in 0..KEPT_ENDS + 2 {
+            keep_end(&config, End::Torn, &[], 0).unwrap();
             fs::write(&increment, format!("sound{round}")).unwrap();
             keep_end(&config, End::Spare, std::slice::from_ref(&increment), 5).unwrap();
         }
-        assert!(torn.exists());
+        assert_eq!(kept_ends(&config, End::Torn).unwrap().len(), KEPT_ENDS + 2);
         let ends = kept_ends(&config, End::Spare).unwrap();
         let texts = Vec::from_iter(ends.iter().map(|(_, path)| fs::read_to_string(path).unwrap()));
         assert_eq!(texts, Vec::from_iter((2..KEPT_ENDS + 2).map(|round| round.to_string())));

@@ -6,39 +6,49 @@
 //! While it runs, the node knows its own files by inode, size and time. At the start only times tell whether an
 //! append-only file holds everything that the snapshot beside it does: a save beside a file that is in force sets the
 //! time of the file's folder.
+//!
+//! Two nodes that save to one file would fill the disk with each other's snapshots. So a node *claims* the snapshot that
+//! it has written, for as long as it runs and so has the data. Others keep only a few snapshots that are claimed.
 
 use std::collections::HashMap;
 use std::ffi::OsString;
 use std::fs::{self, File, Metadata};
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+use nix::fcntl::{FcntlArg, fcntl};
+use nix::libc;
 use redoubt_engine::config::Config;
 use redoubt_engine::facts::FileMode;
-use redoubt_persist::aof::Folder;
+use redoubt_persist::aof::{Folder, FolderError};
+use redoubt_persist::rdb::RdbError;
 use redoubt_wire::{notice, warning};
 
 use super::{Aside, prepare_to_replace_files};
 use crate::persistence::save::rdb_file;
-use crate::persistence::sync_beside;
+use crate::persistence::{newest, sync_beside};
 use crate::shared::Shared;
 
-/// The maximum number of foreign snapshots that one run keeps. Two nodes that save to one file would fill the disk
-/// otherwise.
-const MOST_SNAPSHOTS: u32 = 4;
+/// The number of foreign snapshots that one run keeps although their writer still runs.
+const MOST_CLAIMED: u32 = 4;
 /// The suffix in the names of kept files that were not loaded.
 const UNLOADED: &str = "unloaded";
+const CANNOT_KEEP: &str =
+    "Can't keep data that this node has not loaded, so make room or move them away from";
 
 /// The snapshots and manifests that this node has loaded, written or kept, as they were then.
 #[derive(Debug, Default)]
 pub(super) struct Known {
     files: HashMap<PathBuf, Identity>,
-    kept_snapshots: u32,
+    kept_claimed: u32,
+    /// The open folder whose lock claims the last snapshot.
+    claim: Option<File>,
 }
 
 /// A file's identity, which distinguishes it from one that was moved or copied into its place.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 struct Identity {
     inode: u64,
     bytes: u64,
@@ -52,6 +62,29 @@ impl Identity {
         let found = path.symlink_metadata().ok().filter(Metadata::is_file)?;
         Some(Identity { inode: found.ino(), bytes: found.len(), modified: modified(&found) })
     }
+}
+
+/// The folder of the snapshot at `path`, and the lock on it that claims this snapshot. A lock on the snapshot itself would
+/// keep its room in use after it is deleted, so the lock is on one byte of the folder, which the identity chooses.
+fn claim_of(path: &Path, kind: libc::c_int) -> Option<(File, libc::flock)> {
+    let byte = BuildHasherDefault::<DefaultHasher>::default().hash_one(Identity::of(path)?) >> 2;
+    let (l_type, l_whence) = (kind as libc::c_short, libc::SEEK_SET as libc::c_short);
+    let lock = libc::flock { l_type, l_whence, l_start: byte as libc::off_t, l_len: 1, l_pid: 0 };
+    Some((File::open(path.parent()?).ok()?, lock))
+}
+
+/// Claims the snapshot at `path` until the result is dropped. Without a claim, other nodes merely keep more.
+fn claim(path: &Path) -> Option<File> {
+    let (folder, lock) = claim_of(path, libc::F_RDLCK)?;
+    fcntl(&folder, FcntlArg::F_OFD_SETLK(&lock)).ok()?;
+    Some(folder)
+}
+
+/// Whether a node that runs has written the snapshot at `path`.
+fn is_claimed(path: &Path) -> bool {
+    let Some((folder, mut lock)) = claim_of(path, libc::F_WRLCK) else { return false };
+    fcntl(&folder, FcntlArg::F_OFD_GETLK(&mut lock)).is_ok()
+        && libc::c_int::from(lock.l_type) != libc::F_UNLCK
 }
 
 fn modified(file: &Metadata) -> (i64, i64) {
@@ -87,6 +120,11 @@ impl Aside {
     /// memory does not.
     pub fn disown_files(&self) {
         self.known.lock().files.clear();
+    }
+
+    /// Like [`Aside::disown_files`], for one file.
+    pub fn disown(&self, path: &Path) {
+        self.known.lock().files.remove(path);
     }
 
     /// Whether the node has loaded or written a file at `path`, whatever has become of it.
@@ -131,41 +169,52 @@ impl Aside {
                 path.display(),
                 kept.display()
             ),
-            Err(_) => drop(self.known.lock().files.remove(path)),
+            Err(_) => self.disown(path),
         }
     }
 
     /// Keeps the snapshot at `path`, which is about to be replaced, unless it is the node's own.
-    fn keep_foreign_snapshot(&self, path: &Path) {
+    fn keep_foreign_snapshot(&self, path: &Path) -> Result<(), RdbError> {
         if !self.is_foreign(path) {
-            return;
+            return Ok(());
         }
         let name = path.display();
-        if self.known.lock().kept_snapshots >= MOST_SNAPSHOTS {
-            return warning!(
-                "Somebody else keeps writing {name}, which this node now replaces. Give each node a folder of its own (directive 'dir')."
+        let is_claimed = is_claimed(path);
+        if is_claimed && self.known.lock().kept_claimed >= MOST_CLAIMED {
+            warning!(
+                "Another node that runs keeps writing {name}, which this node now replaces. Give each node a folder of its own (directive 'dir')."
             );
+            return Ok(());
         }
         // Fall back to renaming: Linux refuses hard links to files of other users.
         match keep_snapshot(path, UNLOADED, |from, to| {
             fs::hard_link(&from, &to).or_else(|_| fs::rename(from, to))
         }) {
             Ok(kept) => {
-                self.known.lock().kept_snapshots += 1;
+                self.known.lock().kept_claimed += u32::from(is_claimed);
                 warning!(
                     "This node replaces {name}, whose data it has not loaded, so that file is kept as {}. Delete it if you do not need it.",
                     kept.display()
                 );
+                Ok(())
             }
-            Err(error) => warning!(
-                "This node replaces {name}, whose data it has not loaded, and cannot keep it: {error}"
-            ),
+            // Somebody has moved it away meanwhile.
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+            Err(source) => Err(RdbError::Io { doing: CANNOT_KEEP, path: path.into(), source }),
         }
     }
 
     /// Prepares `folder` for writing. Keeps the append-only file that is there, unless it is the node's own or
     /// `is_written` by it now, and moves files out of the way that its manifest does not name.
-    pub fn clear_folder(&self, config: &Config, folder: &Folder, is_written: bool) {
+    ///
+    /// # Errors
+    /// An append-only file cannot be kept, and so must not be replaced.
+    pub fn clear_folder(
+        &self,
+        config: &Config,
+        folder: &Folder,
+        is_written: bool,
+    ) -> Result<(), FolderError> {
         let manifest = folder.manifest_path();
         let mut strays = Vec::new();
         for stray in folder.strays() {
@@ -184,7 +233,7 @@ impl Aside {
             names.extend(files_in_force(folder));
         }
         if names.is_empty() {
-            return;
+            return Ok(());
         }
         let path = folder.path().display();
         match keep_folder(folder.path(), UNLOADED, &names, None) {
@@ -197,28 +246,36 @@ impl Aside {
                     kept.display()
                 );
             }
+            Err(source) if names.len() > strays.len() => {
+                return Err(FolderError::Io { doing: CANNOT_KEEP, path: folder.path().into(), source });
+            }
             Err(error) => warning!(
-                "{path} has files whose data this node has not loaded. They cannot be kept, and may be replaced: {error}"
+                "{path} has files that its manifest does not name. They cannot be kept, and may be replaced: {error}"
             ),
         }
+        Ok(())
     }
 }
 
 /// Calls `replace`, which puts another snapshot at `path`, once that loses no data. Blocks.
 ///
 /// # Errors
-/// The error that `replace` returns.
-pub fn replace_snapshot<T, E>(
+/// The error that `replace` returns, or the snapshot that is there cannot be kept.
+pub fn replace_snapshot<T, E: From<RdbError>>(
     shared: &Shared,
     path: &Path,
     replace: impl FnOnce() -> Result<T, E>,
 ) -> Result<T, E> {
     prepare_to_replace_files(shared);
     if shared.lock().engine.settings.config.set_aside_replaced_data {
-        shared.aside.keep_foreign_snapshot(path);
+        shared.aside.keep_foreign_snapshot(path)?;
     }
     let replaced = replace();
-    shared.aside.note_own(path);
+    if replaced.is_ok() {
+        shared.aside.note_own(path);
+        shared.aside.known.lock().claim = claim(path);
+        newest::note_save(shared);
+    }
     let covering = {
         let engine = &shared.lock().engine;
         let is_on = engine.figures.facts.persistence.file.mode == FileMode::On;
@@ -269,6 +326,12 @@ fn second_names(path: &Path, word: &str, time_s: i64) -> impl Iterator<Item = Pa
     })
 }
 
+/// The first of the [`second_names`] that is not in use.
+pub(super) fn free_name(path: &Path, word: &str, time_s: i64) -> io::Result<PathBuf> {
+    let is_free = |name: &PathBuf| name.symlink_metadata().is_err();
+    Ok(second_names(path, word, time_s).find(is_free).ok_or(ErrorKind::AlreadyExists)?)
+}
+
 /// Calls `give` to make a second name for a snapshot, unless it has that name already.
 fn keep_snapshot(
     path: &Path,
@@ -294,8 +357,7 @@ fn keep_folder(
 ) -> io::Result<PathBuf> {
     let times = names.iter().filter_map(|name| folder.join(name).metadata().ok());
     let time_s = times.map(|file| file.mtime()).max().unwrap_or(0);
-    let is_free = |name: &PathBuf| name.symlink_metadata().is_err();
-    let kept = second_names(folder, word, time_s).find(is_free).ok_or(ErrorKind::AlreadyExists)?;
+    let kept = free_name(folder, word, time_s)?;
     fs::create_dir(&kept)?;
     let filled = names.iter().try_for_each(|name| {
         let give = if growing == Some(name) { copy } else { link_or_copy };

@@ -1,6 +1,7 @@
 //! Tests that the data and files which a node replaces are kept, and that INFO shows them.
 
 use std::fs::{self, File};
+use std::path::Path;
 use std::time::{Instant, UNIX_EPOCH};
 
 use super::*;
@@ -13,6 +14,8 @@ use crate::testing::Stage;
 const LIBRARY: &str =
     r##"FUNCTION LOAD "#!lua name=l\nredis.register_function('seven', function() return 7 end)""##;
 
+const WAITS: &str = "aside_in_progress:1\r\naside_last_status:err\r\n";
+
 /// A node that has started from the files in `dir`.
 fn start(dir: &Path, change: impl FnOnce(&mut Config)) -> Stage {
     let mut config = Config { dir: dir.into(), ..Config::default() };
@@ -20,6 +23,7 @@ fn start(dir: &Path, change: impl FnOnce(&mut Config)) -> Stage {
     let dataset = Dataset::find(&config).expect("the files can be seen");
     let stage = Stage::new(config);
     stage.shared.lock().engine.dataset.loading = Loading::Exclusive;
+    Aside::attach(&stage.shared);
     find_aside(&stage.shared);
     load_dataset(&stage.shared, dataset).expect("they are whole");
     stage.shared.lock().engine.dataset.loading = Loading::No;
@@ -68,7 +72,7 @@ fn leave_append_only_file(dir: &Path, key: &str) {
 }
 
 #[tokio::test]
-async fn the_last_state_is_kept_in_one_generation_which_no_empty_dataset_replaces() {
+async fn the_last_state_is_kept_and_replaces_no_earlier_one() {
     let dir = tempfile::tempdir().unwrap();
     let stage = start(dir.path(), |_| {});
     stage.run("SET first 1");
@@ -84,8 +88,12 @@ async fn the_last_state_is_kept_in_one_generation_which_no_empty_dataset_replace
     give_up(&stage);
     stage.run(LIBRARY);
     give_up(&stage);
-    assert_eq!(names(dir.path()), ["dump.rdb", "dump.rdb.aside"]);
-    let spare = from_aside(dir.path());
+    assert!(stage.run("INFO persistence").contains("aside_files:3\r\n"));
+    assert_eq!(from_aside(dir.path()).run("FCALL seven 0"), ":7\r\n");
+    let [first, second] = &kept(dir.path(), "dump.rdb.aside-")[..] else { panic!("{:?}", names(dir.path())) };
+    let from = |name: &String| start(dir.path(), |config| config.dbfilename.clone_from(name));
+    assert_eq!(from(first).run("KEYS *"), "*1\r\n$5\r\nfirst\r\n");
+    let spare = from(second);
     for (line, reply) in [
         ("DBSIZE", ":20002\r\n"),
         ("PEXPIRETIME saved", ":4102444800000\r\n"),
@@ -98,7 +106,7 @@ async fn the_last_state_is_kept_in_one_generation_which_no_empty_dataset_replace
 }
 
 #[tokio::test]
-async fn data_that_would_take_the_room_for_the_nodes_own_files_are_not_set_aside() {
+async fn data_that_would_take_the_room_for_the_nodes_own_files_wait_for_a_person() {
     let dir = tempfile::tempdir().unwrap();
     let stage = start(dir.path(), |_| {});
     stage.run("SET first 1");
@@ -106,7 +114,10 @@ async fn data_that_would_take_the_room_for_the_nodes_own_files_are_not_set_aside
     stage.run("SET second 1");
     stage.shared.aside.incoming_bytes.store(u64::MAX, Ordering::Relaxed);
     give_up(&stage);
-    assert!(stage.run("INFO persistence").contains("aside_last_status:err"));
+    assert!(stage.run("INFO persistence").contains(WAITS));
+    stage.run("CONFIG SET set-aside-replaced-data no");
+    wait_until("the data are given up", || stage.shared.aside.wait());
+    assert!(stage.run("INFO persistence").contains("aside_in_progress:0\r\naside_last_status:err\r\n"));
     assert_eq!(names(dir.path()), ["dump.rdb.aside"]);
     assert_eq!(from_aside(dir.path()).run("EXISTS first"), ":1\r\n", "the previous generation stays");
 }
@@ -121,10 +132,14 @@ async fn info_shows_the_file_over_a_restart_and_until_it_is_deleted() {
     assert!(stage.run("INFO persistence").contains("aside_file:\r\n"));
     stage.run("SET k v");
     give_up(&stage);
+    stage.run("SET k w");
+    give_up(&stage);
     let restarted = start(dir.path(), |_| {});
     assert!(shows(&stage) && shows(&restarted));
     fs::remove_file(&path).unwrap();
-    wait_until("INFO notices", || !shows(&restarted));
+    wait_until("INFO shows the earlier file", || restarted.run("INFO persistence").contains(".aside-"));
+    fs::remove_file(dir.path().join(&names(dir.path())[0])).unwrap();
+    wait_until("INFO notices", || restarted.run("INFO persistence").contains("aside_file:\r\n"));
 }
 
 #[tokio::test]
@@ -144,17 +159,24 @@ async fn nothing_is_written_where_the_directives_say_so() {
 }
 
 #[tokio::test]
-async fn without_room_the_node_goes_on_and_the_generation_before_stays() {
+async fn data_that_cannot_be_written_wait_for_the_disk_while_the_node_goes_on_and_keeps_its_files() {
     let dir = tempfile::tempdir().unwrap();
     let stage = start(dir.path(), |_| {});
-    stage.run("SET earlier 1");
-    give_up(&stage);
-    fs::create_dir(dir.path().join(format!("temp-0.{}.rdb", std::process::id()))).unwrap();
-    stage.run("SET later 1");
-    give_up(&stage);
-    assert!(stage.run("INFO persistence").contains("aside_in_progress:0\r\naside_last_status:err\r\n"));
+    stage.run("SET saved 1");
     save(&stage.shared, false).unwrap();
-    assert_eq!(from_aside(dir.path()).run("EXISTS earlier"), ":1\r\n");
+    let obstacle = dir.path().join(format!("temp-0.{}.rdb", std::process::id()));
+    fs::create_dir(&obstacle).unwrap();
+    stage.run("SET unsaved 1");
+    give_up(&stage);
+    assert!(stage.run("INFO persistence").contains(WAITS));
+    save(&stage.shared, false).unwrap();
+    save(&stage.shared, false).unwrap();
+    let [name] = &kept(dir.path(), "dump.rdb.unloaded-")[..] else { panic!("{:?}", names(dir.path())) };
+    assert_eq!(start(dir.path(), |config| config.dbfilename.clone_from(name)).run("DBSIZE"), ":1\r\n");
+    fs::remove_dir(obstacle).unwrap();
+    wait_until("the data are written", || stage.shared.aside.wait());
+    assert!(stage.run("INFO persistence").contains("aside_in_progress:0\r\naside_last_status:ok\r\n"));
+    assert_eq!(from_aside(dir.path()).run("EXISTS saved unsaved"), ":2\r\n");
 }
 
 #[tokio::test]
@@ -188,10 +210,35 @@ async fn a_save_keeps_a_snapshot_that_is_not_the_nodes_own() {
     assert_eq!(fs::read(dir.path().join("dump.rdb.unloaded-0")).unwrap(), b"one backup");
     assert_eq!(fs::read(dir.path().join("dump.rdb.unloaded-0.2")).unwrap(), b"another");
     for _ in 0..10 {
-        fs::write(&dump, "a second node in the same folder").unwrap();
+        fs::write(&dump, "one more backup").unwrap();
         save(&stage.shared, false).unwrap();
     }
-    assert_eq!(kept(dir.path(), "dump.rdb.unloaded-").len(), 4);
+    assert_eq!(kept(dir.path(), "dump.rdb.unloaded-").len(), 12);
+}
+
+#[tokio::test]
+async fn a_snapshot_that_cannot_be_kept_is_not_replaced() {
+    let dir = tempfile::tempdir().unwrap();
+    // No longer name fits into a folder.
+    let name = "n".repeat(250);
+    let stage = start(dir.path(), |config| config.dbfilename.clone_from(&name));
+    fs::write(dir.path().join(&name), "a backup").unwrap();
+    assert!(save(&stage.shared, false).unwrap_err().to_string().contains("Can't keep"));
+    assert_eq!(fs::read(dir.path().join(name)).unwrap(), b"a backup");
+}
+
+#[tokio::test]
+async fn two_nodes_in_one_folder_keep_few_of_each_others_snapshots_and_the_last_of_one_that_ends() {
+    let dir = tempfile::tempdir().unwrap();
+    let nodes = [(); 2].map(|()| start(dir.path(), |_| {}));
+    for node in nodes.iter().cycle().take(20) {
+        save(&node.shared, false).unwrap();
+    }
+    assert_eq!(kept(dir.path(), "dump.rdb.unloaded-").len(), 8);
+    let [stays, ends] = nodes;
+    drop(ends);
+    save(&stays.shared, false).unwrap();
+    assert_eq!(kept(dir.path(), "dump.rdb.unloaded-").len(), 9);
 }
 
 #[tokio::test]

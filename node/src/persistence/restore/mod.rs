@@ -100,6 +100,11 @@ pub fn declare_for_part(part: &Path) -> io::Result<PathBuf> {
     write_marker(&marker).map(|()| marker)
 }
 
+/// Whether the files declare a restore from the snapshot.
+pub(super) fn is_declared_for_snapshot(config: &Config) -> bool {
+    is_there(&marker_of(&rdb_file(config))) == Ok(true) || seal::is_broken(config)
+}
+
 impl Restore {
     /// Checks whether a restore is declared, and changes nothing. `usual` is what the node would load without one.
     ///

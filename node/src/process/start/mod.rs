@@ -185,7 +185,8 @@ fn start(mut args: Vec<OsString>) -> Result<ExitCode, String> {
     certificates.replace(checked);
     let values = config.values().into_iter().chain(users.values()).collect();
     let baseline = Baseline::new(&command_line.config_file.unwrap_or_default(), &directives, values);
-    let files = Files { config_file, baseline, declared };
+    let states_appendonly = directives.iter().any(|directive| directive.name == "appendonly");
+    let files = Files { config_file, baseline, declared, states_appendonly };
     runtime.block_on(run(config, users, certificates, files, service, background, restores)).or_else(
         |message| {
             warning!("{message}");

@@ -18,7 +18,9 @@ use tokio::signal::unix::{SignalKind, signal};
 use super::found::Found;
 use crate::connection::listener;
 use crate::persistence::aof::{self, Mark};
+use crate::persistence::aside::Aside;
 use crate::persistence::leftovers::{self, remove_files};
+use crate::persistence::newest::Overlooked;
 use crate::process::script_host::ScriptHost;
 use crate::process::{cron, facts, health, history, shutdown, watchdog};
 use crate::replication::insync::resume_insync;
@@ -33,13 +35,15 @@ pub(super) struct Files {
     pub config_file: Option<PathBuf>,
     pub baseline: Baseline,
     pub declared: Option<(Declared, Ledger)>,
+    /// Whether they have the directive `appendonly`.
+    pub states_appendonly: bool,
 }
 
 pub(super) async fn run(
     mut config: Config,
     users: Users,
     certificates: Certificates,
-    Files { config_file, baseline, declared }: Files,
+    Files { config_file, baseline, declared, states_appendonly }: Files,
     service: Service,
     background: bool,
     restores: bool,
@@ -69,6 +73,7 @@ pub(super) async fn run(
         false => None,
     };
     // Inspect the stored files only now: in a cluster the node learns its role from `nodes.conf`.
+    let overlooked = Overlooked::find(&mut config, states_appendonly, restores);
     let mark = Mark::open(&config);
     let found = Found::read(&config, &mark, restores)?;
     leftovers::clear_snapshots(&config);
@@ -104,6 +109,7 @@ pub(super) async fn run(
     shared.certificates = certificates;
     shared.cluster = member.as_ref().map(|member| member.bus.clone());
     let shared = Arc::new(shared);
+    Aside::attach(&shared);
     if let Some(member) = &member {
         member.join(&shared);
     }
@@ -146,6 +152,7 @@ pub(super) async fn run(
     if let Some(member) = member {
         member.data_loaded(&shared);
     }
+    overlooked.conclude(&shared);
     if is_empty || !shared.lock().engine.has_data() {
         shared.lock().engine.replication.feed.note_empty_start();
     }

@@ -1,0 +1,122 @@
+//! Which of the snapshot and the append-only file has the newest data, if `appendonly` names the other.
+//!
+//! CONFIG SET turns the append-only file on or off, and the configuration does not remember that. Redis then starts from
+//! the older file. A node starts from the newer one, and keeps the older.
+//!
+//! - *The file was on, and the configuration has it off.* The times of the files tell ([`is_newer`]).
+//! - *The file was off, and the configuration has it on.* A newer snapshot may also be a backup that somebody has copied
+//!   in, and that must not be loaded unasked. So a node that saves beside a file that is off leaves `dump.rdb.newer`. That
+//!   lists the parts of the append-only file with their sizes, and counts until one of them changes.
+
+use std::fs;
+use std::path::PathBuf;
+
+use redoubt_engine::config::Config;
+use redoubt_wire::replace::replace;
+use redoubt_wire::{input, warning};
+
+use super::aside::is_newer;
+use super::restore;
+use super::save::rdb_file;
+use crate::shared::Shared;
+
+/// What a start does about an append-only file although `appendonly` is off.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Overlooked {
+    /// There is no such file with newer data.
+    None,
+    /// The configuration says nothing, so the node loads the file, and goes on writing it.
+    Continued,
+    /// The configuration says `appendonly no`, so the node only loads the file.
+    Loaded,
+}
+
+impl Overlooked {
+    /// Looks for such a file, and turns `appendonly` on for loading it. `is_stated` says that the configuration has that
+    /// directive, and `restores` that the command line declares a restore.
+    pub fn find(config: &mut Config, is_stated: bool, restores: bool) -> Overlooked {
+        if config.appendonly || restores || parts(config).is_none() {
+            return Overlooked::None;
+        }
+        let (snapshot, folder) = (rdb_file(config), config.dir.join(&config.appenddirname));
+        let has_newest = match snapshot.try_exists() {
+            Ok(true) => !is_outdated(config) && is_newer(&snapshot, &folder).is_ok_and(|is_newer| !is_newer),
+            // A configuration that turns all persistence off asks for an empty start.
+            Ok(false) => !(is_stated && config.save.is_empty()),
+            Err(_) => false,
+        };
+        if !has_newest || restore::is_declared_for_snapshot(config) {
+            return Overlooked::None;
+        }
+        config.appendonly = true;
+        let then = match is_stated {
+            true => "It is not written from then on, since the configuration says 'appendonly no'",
+            false => "It stays on, so write 'appendonly yes' into the configuration",
+        };
+        warning!(
+            "The append-only file in {} has the newest data, and is loaded. {then}. To start without it, stop this node and move that folder away.",
+            folder.display()
+        );
+        if is_stated { Overlooked::Loaded } else { Overlooked::Continued }
+    }
+
+    /// Ends the start, when the data are loaded.
+    pub fn conclude(self, shared: &Shared) {
+        if self == Overlooked::None {
+            return;
+        }
+        let mut core = shared.lock();
+        // Times can mislead, as after a copy of the whole folder. So the snapshot is kept when a save replaces it.
+        shared.aside.disown(&rdb_file(&core.engine.settings.config));
+        if self == Overlooked::Loaded {
+            core.engine.settings.config.appendonly = false;
+            let _ = shared.deliver(&mut core);
+        }
+    }
+}
+
+/// Whether a node has saved its snapshot after it had last written the append-only file.
+pub(super) fn is_outdated(config: &Config) -> bool {
+    let Ok(noted) = input::read_text(&note_path(config)) else { return false };
+    parts(config) == Some(noted) && rdb_file(config).is_file()
+}
+
+/// Notes whether the snapshot that was just put in place has outdated an append-only file. Blocks.
+pub(super) fn note_save(shared: &Shared) {
+    let config = shared.lock().engine.settings.config.clone();
+    let (path, mut outdated) = (note_path(&config), None);
+    if !config.appendonly {
+        // A file that was just turned off may still get its last writes.
+        shared.aof.wait_closed();
+        outdated = parts(&config);
+    }
+    match outdated {
+        Some(parts) if input::read_text(&path).is_ok_and(|noted| noted == parts) => {}
+        Some(parts) => {
+            if let Err(error) = replace(&path, parts.as_bytes()) {
+                warning!(
+                    "Can't write {}: {error}. Move {} away before this node starts with 'appendonly yes', since it has older data.",
+                    path.display(),
+                    config.dir.join(&config.appenddirname).display()
+                );
+            }
+        }
+        // The append-only file may be on and have no new base yet. The note stays true until it has.
+        None if is_outdated(&config) => {}
+        None => drop(fs::remove_file(path)),
+    }
+}
+
+fn note_path(config: &Config) -> PathBuf {
+    config.dir.join(format!("{}.newer", config.dbfilename))
+}
+
+/// A line with the name and the size of each part of the append-only file, if there is one.
+fn parts(config: &Config) -> Option<String> {
+    let (folder, mut text) = (config.aof_folder().ok()?, String::new());
+    for part in folder.manifest().parts() {
+        let bytes = folder.path_of(part).metadata().ok()?.len();
+        text += &format!("{} {bytes}\n", part.name.display());
+    }
+    (!text.is_empty()).then_some(text)
+}
