@@ -282,6 +282,17 @@ impl Attempt<'_> {
                     .unwrap_or(!core.engine.settings.config.save.is_empty() && !has_less_than_files)
         };
         let of_pool = shared.clone();
+        // Without an append-only file, data that wait for room may be in no file.
+        let may_drop =
+            options.force || options.save == Some(false) || shared.lock().engine.settings.config.appendonly;
+        if !may_drop && !blocking(move || of_pool.aside.wait()).await {
+            warning!(
+                "Data that this node has given up wait for room on its disk, can't exit. SHUTDOWN NOSAVE drops them."
+            );
+            shared.lock().engine.figures.facts.process.cannot_exit = true;
+            return;
+        }
+        let of_pool = shared.clone();
         let synced = blocking(move || sync_file(&of_pool, true)).await;
         let mut saved = false;
         if wanted {
