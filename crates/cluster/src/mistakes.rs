@@ -98,6 +98,8 @@ pub(super) enum Mistake {
     StandbyRecovers,
     /// Migration rule 6: slots are handed over before the target's standby has their keys.
     OutrunsStandby,
+    /// Migration rule 6: slots are handed over when one node of the target's standby has their keys.
+    TrustsOneStandby,
     /// Migration rule 6: a standby that takes over goes on with its migrations, and deletes keys by their records.
     StandbyTrustsRecords,
     /// After a power cut a shard goes on as soon as one member's node is back.

@@ -14,6 +14,8 @@
 //! For WAITAOF the master sends `REPLCONF GETACK FSYNC`. A replica then syncs its append-only file early, and
 //! acknowledges again. Redis, Valkey and earlier versions ignore the last word.
 
+use std::collections::BTreeSet;
+
 use super::feed::{Feed, FeedOutput, Replica, ReplicaId, State};
 use super::info::ReplicaInfo;
 
@@ -73,10 +75,17 @@ impl Feed {
         self.keepers().filter(|r| r.is_online() && r.ack_offset >= offset).count()
     }
 
-    /// Whether an online replica at the other site has acknowledged the stream up to `offset`.
-    pub fn has_standby_acked(&self, offset: u64) -> bool {
-        let is_far = |r: &&Replica| self.insync.is_at_other_site(r.options.site);
-        self.keepers().filter(is_far).any(|r| r.is_online() && r.ack_offset >= offset)
+    /// Whether all replicas at the other site have acknowledged the stream up to `offset`, and are at least `nodes` nodes.
+    pub fn has_standby_acked(&self, offset: u64, nodes: usize) -> bool {
+        // A node that has connected anew may be listed twice for a while.
+        let (mut all, mut acked) = (BTreeSet::new(), BTreeSet::new());
+        for replica in self.keepers().filter(|r| self.insync.is_at_other_site(r.options.site)) {
+            all.insert(replica.name());
+            if replica.is_online() && replica.ack_offset >= offset {
+                acked.insert(replica.name());
+            }
+        }
+        acked == all && acked.len() >= nodes
     }
 
     /// The number of online replicas whose AOF is on disk up to `offset` (WAITAOF).

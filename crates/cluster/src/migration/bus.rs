@@ -156,9 +156,26 @@ impl Host<'_> {
             && !self.planted(Mistake::OutrunsStandby)
     }
 
+    /// The number of our shard's nodes at the other site.
+    pub(super) fn standby_nodes(&self) -> usize {
+        self.standby_of(self.me().shard).count()
+    }
+
+    /// A node of our shard at the other site that has failed, and so cannot get any keys.
+    pub(super) fn failed_standby(&self) -> Option<String> {
+        let node = self.standby_of(self.me().shard).find(|node| node.has_failed())?;
+        Some(self.bus.scene().node_name(self.bus.members.find(&node.id)?))
+    }
+
     /// Whether our shard has a node at the other site that has not failed.
     pub(super) fn has_standby(&self) -> bool {
         self.standby_of(self.me().shard).any(|node| !node.has_failed())
+    }
+
+    /// Whether each node of our shard at the other site has the stream up to `mark` (rule 6).
+    pub(super) fn is_kept_by_standby(&self, mark: Mark) -> bool {
+        let nodes = if self.planted(Mistake::TrustsOneStandby) { 1 } else { self.standby_nodes() };
+        self.data.is_kept_by_standby(mark, nodes)
     }
 
     /// The node that now represents the other shard of a job; `None` if its peer was forgotten, or has joined our shard.

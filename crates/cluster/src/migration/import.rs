@@ -15,6 +15,8 @@ use crate::mistakes::Mistake;
 const STANDBY_TIMEOUT_MS: Ms = 3_600_000;
 const NO_STANDBY: &str = "no node of the target's shard works at the standby site, so a takeover would lack the slots' keys. \
     Start one, or add one with `redoubtctl add HOST`. If that site is gone for good, run `redoubtctl deploy` with a `--remove HOST` for each of its hosts";
+const STANDBY_REMOVED: &str = "The target's nodes at the standby site were removed during the migration. No slot has moved. \
+    Move the slots again when you have finished changing the hosts";
 /// The message of a target's job, by which tools know why no bytes move.
 pub const AWAITS_STANDBY: &str = "Waiting until the standby site has the keys";
 
@@ -79,7 +81,8 @@ impl Migrations {
             Some(slot) => Some(format!(
                 "slot {slot} is open on the target, or has keys there: run `redoubtctl cluster fix`"
             )),
-            None => (request.has_standby && !host.has_standby()).then(|| NO_STANDBY.into()),
+            None if request.has_standby => lack_at_standby(host),
+            None => None,
         };
         if let Some(why) = obstacle {
             self.job(name).into_iter().for_each(|job| job.fail(host.now, &why));
@@ -181,6 +184,18 @@ impl Migrations {
     }
 }
 
+/// The reason why not all nodes of the target's shard at the standby site can get the keys, if there is one (rule 6).
+fn lack_at_standby(host: &Host<'_>) -> Option<String> {
+    if !host.has_standby() {
+        return Some(NO_STANDBY.into());
+    }
+    let node = host.failed_standby().filter(|_| !host.planted(Mistake::TrustsOneStandby))?;
+    Some(format!(
+        "node {node} of the target's shard does not answer at the standby site, so a takeover with it would lack the slots' keys. \
+         Start it, or repair its network. If it is gone for good, remove it with `redoubtctl remove`"
+    ))
+}
+
 /// Returns the driver's next action for a target job, or changes the job's phase.
 pub(super) fn step(job: &mut Job, records: &mut Vec<Record>, host: &mut Host<'_>) -> Option<Next> {
     let now = host.now;
@@ -209,12 +224,16 @@ pub(super) fn step(job: &mut Job, records: &mut Vec<Record>, host: &mut Host<'_>
         }
         _ if !host.may_decide() => return Some(Next::Wait),
         Phase::Receiving => match job.saving {
-            Saving::AwaitsStandby(..) if !host.has_standby() => job.fail(now, NO_STANDBY),
+            // The job would not have begun without a node there.
+            Saving::AwaitsStandby(..) if job.source_has_standby && host.standby_nodes() == 0 => {
+                job.fail(now, STANDBY_REMOVED)
+            }
+            Saving::AwaitsStandby(..) if let Some(why) = lack_at_standby(host) => job.fail(now, &why),
             Saving::AwaitsStandby(None, until) => {
                 job.saving = Saving::AwaitsStandby(Some(host.data.note(records)), until);
                 job.message = AWAITS_STANDBY.into();
             }
-            Saving::AwaitsStandby(Some(mark), _) if host.data.is_kept_by_standby(mark) => {
+            Saving::AwaitsStandby(Some(mark), _) if host.is_kept_by_standby(mark) => {
                 (job.saving, job.message) = (Saving::Asked, String::new())
             }
             Saving::AwaitsStandby(_, until) if now.ms >= until => job.fail(

@@ -27,8 +27,9 @@
 //! 5. **The keys are on the target's disk before the source offers them.** A target that restarts from that state finds
 //!    the record "receiving". It keeps the keys if its `nodes.conf` claims the slots; otherwise no node has received a
 //!    claim, and the source has them.
-//! 6. **The keys are also at the target's standby by then**, if the source has a standby. A new owner is known
-//!    there at once, while the stream may lag. The shards of a standby that takes over stand at different moments, so
+//! 6. **The keys are also on each node of the target's standby by then**, if the source has a standby. The source's
+//!    nodes there are about to delete them, and any one node may be all that a takeover finds of its shard. A new owner is
+//!    known there at once, while the stream may lag. The shards of a standby that takes over stand at different moments, so
 //!    their records cannot tell how a migration ended. They drop the records and delete nothing. Each serves the keys if
 //!    the bus names its shard, and sets them aside if the bus names another.
 //!
@@ -82,8 +83,8 @@ pub trait Data {
     fn is_kept(&self, mark: Mark, replicas: usize) -> bool;
     /// Whether the in-sync set has acknowledged the stream up to `mark`.
     fn is_kept_by_set(&self, mark: Mark) -> bool;
-    /// Whether a replica at the other site has acknowledged the stream up to `mark`.
-    fn is_kept_by_standby(&self, mark: Mark) -> bool;
+    /// Whether the given number of nodes at the other site have acknowledged the stream up to `mark`.
+    fn is_kept_by_standby(&self, mark: Mark, nodes: usize) -> bool;
     /// Whether the in-sync set has fewer zones than `min-sync-zones`. Keys that came here would then be in one zone only.
     fn lacks_zone(&self) -> bool;
     /// The first of `slots` that has keys on this node, hidden or not.

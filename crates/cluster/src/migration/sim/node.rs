@@ -45,7 +45,7 @@ impl Data for Store {
         unreachable!("shards with in-sync sets run in the cluster's simulator")
     }
 
-    fn is_kept_by_standby(&self, _: Mark) -> bool {
+    fn is_kept_by_standby(&self, _: Mark, _: usize) -> bool {
         unreachable!("shards with a standby run in the cluster's simulator")
     }
 

@@ -58,8 +58,9 @@ impl Data for View<'_> {
         self.feeds.values().filter(|feed| feed.acknowledged.0 >= mark).count() >= replicas
     }
 
-    fn is_kept_by_standby(&self, mark: Mark) -> bool {
-        self.feeds.range(self.standby.clone()).any(|(_, feed)| feed.acknowledged.0 >= mark)
+    fn is_kept_by_standby(&self, mark: Mark, nodes: usize) -> bool {
+        self.feeds.range(self.standby.clone()).filter(|(_, feed)| feed.acknowledged.0 >= mark).count()
+            >= nodes
     }
 
     fn lacks_zone(&self) -> bool {

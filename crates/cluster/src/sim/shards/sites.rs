@@ -152,7 +152,8 @@ impl World {
 
     /// Orders the nodes of a site to go on without the other.
     pub(super) fn take_over(&mut self, number: usize) {
-        let standby = self.hosts_at(number);
+        let mut standby = self.hosts_at(number);
+        standby.retain(|host| self.bus(*host).is_some());
         let lacks_master = |world: &World, host: usize| {
             let serves = |other: &usize| world.bus(*other).is_some_and(|bus| bus.serves_set());
             !world.shard_hosts(host).iter().filter(|other| standby.contains(other)).any(serves)

@@ -27,6 +27,8 @@ enum Cut {
     Passing,
     /// The standby's shards cannot even tell each other what they know of the slots.
     Lasting,
+    /// Only one node of a shard is cut off, from before the migration on. The other is lost with the serving site.
+    OneNode,
 }
 
 impl World {
@@ -42,7 +44,9 @@ impl World {
     }
 
     fn fate_of(&self, key: usize, old: &Chain) -> Fate {
-        let masters = self.hosts_at(1).into_iter().filter(|host| self.shards.stores[*host].master.is_none());
+        let is_master =
+            |host: &usize| self.bus(*host).is_some() && self.shards.stores[*host].master.is_none();
+        let masters = self.hosts_at(1).into_iter().filter(is_master);
         let owns = |host: &usize| {
             self.bus(*host).is_some_and(|bus| bus.members[bus.me].slots.contains(self.first_slot(key)))
         };
@@ -78,24 +82,37 @@ fn run(seed: u64, cut: Cut, planted: Option<Mistake>, trace: bool) -> (Fate, Opt
         });
     }
     let source = world.rng.random_range(0..3);
+    let mut lost = world.hosts_at(0);
+    if cut == Cut::OneNode {
+        let other = (source + world.rng.random_range(1..3)) % 3;
+        let mut far = world.shard_hosts(other);
+        far.retain(|host| standby.contains(host));
+        world.net.routes.partition(far.pop());
+        lost.extend(far);
+        let for_ms = world.rng.random_range(0..2 * world.plan.node_timeout_ms);
+        world.wait_out(for_ms);
+    }
     world.migrate(source);
     let for_ms = world.rng.random_range(0..900);
     world.wait_out(for_ms);
-    if seed.is_multiple_of(4) {
+    if seed.is_multiple_of(4) && cut != Cut::OneNode {
         // A switch has begun, so the records name the standby's site, and the voters are still at the other.
         (0..3).for_each(|host| world.name_serving_site(host, 1));
         world.wait_out(50);
     }
-    if cut != Cut::None {
+    if matches!(cut, Cut::Passing | Cut::Lasting) {
         let host = standby[world.rng.random_range(0..standby.len())];
         world.net.routes.partition(world.shard_hosts(host).into_iter().filter(|host| standby.contains(host)));
         world.wait_out(300);
     }
-    if cut == Cut::Passing {
+    if cut == Cut::OneNode {
+        world.wait_out(2000);
+    }
+    if matches!(cut, Cut::Passing | Cut::OneNode) {
         world.net.routes.heal_all();
     }
     world.net.routes.partition(world.hosts_at(0));
-    world.hosts_at(0).into_iter().for_each(|host| world.kill(host, false));
+    lost.into_iter().for_each(|host| world.kill(host, false));
     world.wait_out(2 * world.plan.node_timeout_ms);
     world.shards.promise.is_over = true;
     world.take_over(1);
@@ -115,10 +132,50 @@ fn a_takeover_in_a_migration_loses_no_key_that_the_standby_had() {
 }
 
 #[test]
+fn a_takeover_by_a_node_that_has_missed_a_migration_loses_no_key() {
+    let seeds = Seeds::new("STALE_STANDBY", 0..200, 3);
+    seeds.run(|seed| {
+        let (fate, broken) = run(seed, Cut::OneNode, None, seeds.is_replay());
+        broken.or((fate > Fate::Served).then(|| format!("the fate of a key is {fate:?}")))
+    });
+}
+
+#[test]
+fn a_migration_names_the_node_of_the_standby_that_is_down_and_not_a_site_that_was_removed() {
+    let has_said = |world: &World, words: &str| {
+        world.shards.stores[0].jobs.migrations.history().any(|job| job.message.contains(words))
+    };
+    let mut world = World::in_service(1, with_files(2, 3, true).on_two_sites());
+    let mut far = world.shard_hosts(1);
+    far.retain(|host| world.plan.site_of(*host) == 1);
+    let ids = Vec::from_iter(far.iter().map(|host| world.id(*host)));
+    world.kill(far[0], false);
+    world.wait(3 * world.plan.node_timeout_ms);
+    world.migrate(0);
+    world.wait(100);
+    assert!(has_said(&world, &format!("({}) of the target's shard does not answer", ids[0])));
+
+    world.start(far[0]);
+    world.become_whole();
+    world.wait(3000);
+    far.iter().for_each(|host| world.shards.stores[*host].uplink.lag_ms = 5000);
+    world.migrate(0);
+    world.wait(200);
+    far.iter().for_each(|host| world.kill(*host, false));
+    for id in ids {
+        assert!(world.order(1, Command::Forget(id)));
+    }
+    world.wait(200);
+    assert!(has_said(&world, "were removed during the migration"));
+}
+
+#[test]
 fn the_planted_mistakes_about_migrations_and_the_standby_are_found() {
-    for (mistake, cut, first) in
-        [(Mistake::OutrunsStandby, Cut::None, 102), (Mistake::StandbyTrustsRecords, Cut::Lasting, 73)]
-    {
+    for (mistake, cut, first) in [
+        (Mistake::OutrunsStandby, Cut::None, 102),
+        (Mistake::StandbyTrustsRecords, Cut::Lasting, 73),
+        (Mistake::TrustsOneStandby, Cut::OneNode, 0),
+    ] {
         let is_found = (first..first + 300).any(|seed| run(seed, cut, Some(mistake), false).0 == Fate::Lost);
         assert!(is_found, "{mistake:?}");
     }
