@@ -257,6 +257,13 @@ impl MasterState {
         self.followers.held(&self.timeline, &self.terms).unwrap_or(self.timeline.end)
     }
 
+    /// How long ago this node was last sure to be the master: it then wrote something that its whole set has since
+    /// acknowledged, so no member had taken over.
+    pub fn unconfirmed_ms(&self) -> Option<Ms> {
+        let Some(held) = self.followers.held(&self.timeline, &self.terms) else { return Some(0) };
+        Some(self.timeline.now.saturating_sub(self.timeline.written_after(held)?))
+    }
+
     pub fn unacknowledged_bytes(&self) -> u64 {
         self.timeline.end.saturating_sub(self.held())
     }

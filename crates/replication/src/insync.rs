@@ -8,7 +8,7 @@
 //! ```
 //!
 //! `SITE` is left out if it equals `ZONE`. A replica with a site also says `capa site:<name>`, since it sends no receipt during a
-//! full synchronisation. With a serving site, a beat has `TIME <ms since 1970>` too.
+//! full synchronisation. With a serving site, a beat has `TIME <ms since 1970>` too: when its sender was last sure to be the master.
 
 use rand::Rng;
 use redoubt_insync::{CopyId, Facts, Link, Member, Receipt};

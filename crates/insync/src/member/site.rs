@@ -32,7 +32,16 @@ impl Member {
             && !self.planted.is(Mistake::StaysAtFormerSite)
     }
 
-    /// Notes the master's clock in a heartbeat, in ms since 1970. Masters name it only while there is a serving site.
+    /// The time that a heartbeat names if this master's clock shows `unix_ms`. The stream has all writes that any node has
+    /// acknowledged up to then. A master that was replaced may still reach the standby, so its clock alone would not do.
+    pub fn time_for_beat(&self, unix_ms: u64) -> Option<u64> {
+        if !self.terms.settings.serving.is_named() {
+            return None;
+        }
+        unix_ms.checked_sub(self.master_state()?.unconfirmed_ms()?)
+    }
+
+    /// Notes the time in a heartbeat, in ms since 1970. Masters name it only while there is a serving site.
     pub fn heard_time(&mut self, time_ms: u64) {
         self.data_time_ms = Some(time_ms);
     }

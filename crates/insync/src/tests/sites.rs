@@ -43,3 +43,15 @@ fn settings_name_a_site_only_if_there_is_one() {
         assert_eq!(Settings::parse(word), None, "{word}");
     }
 }
+
+#[test]
+fn a_master_that_only_its_standby_answers_names_no_later_time() {
+    let mut stage = at_two_sites("north");
+    stage.pass(T, &[B, C]);
+    let cut_at = stage.now;
+    assert!(stage.member.time_for_beat(stage.now).is_some_and(|time| time + T >= cut_at));
+    for _ in 0..4 {
+        stage.pass(T, &[C]);
+        assert!(stage.member.time_for_beat(stage.now) <= Some(cut_at), "B may have taken over");
+    }
+}

@@ -73,8 +73,8 @@ fn syncs_each_write(config: &Config) -> bool {
     config.appendonly && config.appendfsync == AppendFsync::Always && !config.no_appendfsync_on_rewrite
 }
 
-fn encode_beat(Beat { terms, lease_ms, vouched }: Beat) -> Vec<u8> {
-    let time_ms = terms.settings.serving.is_named().then(|| crate::clock::unix_ms().to_string());
+fn encode_beat(Beat { terms, lease_ms, vouched }: Beat, time_ms: Option<u64>) -> Vec<u8> {
+    let time_ms = time_ms.map(|ms| ms.to_string());
     let (terms, lease_ms) = (terms.to_string(), lease_ms.map(|ms| ms.to_string()));
     let vouched = (vouched > 0).then(|| vouched.to_string());
     let mut words = vec![&b"REPLCONF"[..], b"GETACK", terms.as_bytes()];
@@ -117,7 +117,9 @@ pub(crate) fn settle_insync(shared: &Shared, core: &mut Core) -> bool {
             }
             Output::Beat(beat) if engine.is_master() => {
                 let now_ms = engine.monotonic_ms();
-                engine.replication.feed.append_bare(now_ms, &encode_beat(beat));
+                let time_ms =
+                    engine.replication.feed.insync.time_for_beat(crate::clock::unix_ms().unsigned_abs());
+                engine.replication.feed.append_bare(now_ms, &encode_beat(beat, time_ms));
                 engine.settle_stream();
                 report_disk(core);
                 update_insync(shared, core);
