@@ -162,13 +162,12 @@ fn with_netns_and_nftables_no_flush_leaves_an_address_without_its_fence() {
                 state_becomes(platform, true, true).await;
 
                 platform.suspend(&vip()).unwrap();
-                let waited = tokio::time::timeout(ms(100), state_becomes(platform, true, false)).await;
-                assert!(waited.is_err(), "the address stays behind a sound fence");
+                assert!(
+                    !platform.state(&vip()).unwrap().present,
+                    "a flush would let it answer, also without an agent"
+                );
+                state_becomes(platform, true, false).await;
                 nft(flush);
-                // The address's own lifetime is twice as long.
-                tokio::time::timeout(LIMIT / 2, state_becomes(platform, true, false))
-                    .await
-                    .expect("it is removed");
             }
             platform.hold(&vip(), clock::now() + LONG_LEASE).unwrap();
             nft("delete table arp redoubt_vip");

@@ -90,9 +90,14 @@ pub(super) fn info(peer: &mut Peer, section: &str) -> Option<String> {
     Some(String::from_utf8_lossy(info.as_bytes()?).into_owned())
 }
 
+/// A field in the reply to INFO.
+pub(super) fn info_field<'a>(info: &'a str, name: &str) -> Option<&'a str> {
+    info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':')).map(str::trim)
+}
+
 /// A number in the reply to INFO.
 pub(super) fn info_number(info: &str, name: &str) -> Option<u64> {
-    info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))?.trim().parse().ok()
+    info_field(info, name)?.parse().ok()
 }
 
 /// The fields of one SENTINEL reply about an instance.

@@ -6,12 +6,11 @@ use std::time::{Duration, Instant};
 use super::{DONE, MISUSE, RETRY};
 use crate::config::Config;
 use crate::control::{self, Reply, Request};
-use crate::core::types::LONGEST_SUSPENSION;
 use crate::platform::interfaces::Interfaces;
 use crate::platform::{PlatformError, uninstall_fence};
 
-/// The longest wait for addresses to expire. The kernel may remove one a few seconds late.
-const LONGEST_WAIT: Duration = LONGEST_SUSPENSION.saturating_add(Duration::from_secs(5));
+/// The longest wait for addresses to expire. An agent of 0.5 may have left one for 30 s, and the kernel may be a few late.
+const LONGEST_WAIT: Duration = Duration::from_secs(35);
 /// An agent gives its addresses shorter lifetimes. Other programs and `without-agent: move` give longer ones.
 const DAY_S: u32 = 86_400;
 

@@ -297,7 +297,7 @@ pub enum Action {
     /// Stop answering for the address at once (end the kernel's lease first), reset its connections, then remove it.
     Drop,
     /// Stop answering for the address at once, but leave its connections alone. They go on after a `Hold`, and are reset
-    /// by a `Drop`. The address may stay on its interface meanwhile.
+    /// by a `Drop`. The address is off its interface meanwhile.
     Suspend,
     /// Send one announcement: gratuitous ARP with both opcodes, or an unsolicited neighbour advertisement.
     Announce,

@@ -43,7 +43,7 @@ use self::monitor::Monitor;
 use self::netlink::{Connection, Family};
 use self::packet::{Heard, PacketSocket};
 use crate::clock;
-use crate::core::types::{AddressState, LONGEST_SUSPENSION, Now, VirtualAddress};
+use crate::core::types::{AddressState, Now, VirtualAddress};
 
 /// By how much the kernel may end an address's lifetime early: it rounds its timers (`ADDRCONF_TIMER_FUZZ`, a quarter
 /// of a second).
@@ -54,8 +54,6 @@ const LIFETIME_DELAY_S: u32 = 1;
 const DRAIN: Duration = Duration::from_millis(100);
 /// The part of every lease that a wait for connections leaves untouched, so that other masters' leases are renewed in time.
 const DRAIN_RESERVE: Duration = Duration::from_millis(150);
-/// The interval at which the fence before a suspended address is checked.
-const CHECK_PERIOD: Duration = Duration::from_millis(25);
 /// The number of attempts to read a list that changes while it is read.
 const LIST_ATTEMPTS: usize = 10;
 
@@ -72,10 +70,6 @@ pub struct Platform {
     kept: HashMap<VirtualAddress, Now>,
     /// The addresses that this process has held, and whose connections it has not reset since.
     served: HashSet<IpAddr>,
-    /// The addresses that are on the host without a lease, so that only the fence keeps them silent.
-    suspended: HashSet<VirtualAddress>,
-    /// When the fence before those addresses is next checked.
-    next_check: tokio::time::Instant,
     arp: Option<PacketSocket>,
     ndp: Option<PacketSocket>,
 }
@@ -116,8 +110,6 @@ impl Platform {
             fenced: HashMap::new(),
             kept: HashMap::new(),
             served: HashSet::new(),
-            suspended: HashSet::new(),
-            next_check: tokio::time::Instant::now(),
             arp: None,
             ndp: None,
         };
@@ -195,7 +187,6 @@ impl Platform {
             let _ = self.close_fence(address);
         } else {
             self.served.insert(address.address);
-            self.suspended.remove(address);
         }
         kept
     }
@@ -221,6 +212,7 @@ impl Platform {
         let closed = self.close_fence(address);
         if was_served && self.fence.is_ok() {
             // Ignore errors: without resets, clients find out by their timeouts.
+            let _ = self.put_behind_fence(address);
             let _ = connections::reset(address.address);
         }
         self.remove(address).and(closed)
@@ -228,39 +220,28 @@ impl Platform {
 
     /// Stops answering for an address at once, but leaves its connections alone. They go on if it is held again.
     ///
-    /// The kernel can end a connection only from an address that it has. So behind a complete fence the address stays.
+    /// The address is removed, since a reload of the firewall would take its fence away, perhaps when no agent runs.
     pub fn suspend(&mut self, address: &VirtualAddress) -> Result<()> {
-        let is_complete = self.fence.as_ref().is_ok_and(fence::Kernel::is_complete);
         let closed = self.close_fence(address);
-        if is_complete && closed.is_ok() && self.keep_behind_fence(address).is_ok() {
+        let removed = self.remove(address);
+        removed.and(closed).and_then(|()| self.mend_fence(address))
+    }
+
+    /// Closes the fence even if another program has flushed its rules. Without one table, the others could not be closed.
+    fn mend_fence(&mut self, address: &VirtualAddress) -> Result<()> {
+        self.raise_fence()?;
+        self.close_fence(address)
+    }
+
+    /// Adds a suspended address again without letting it answer. The kernel can end a connection only from an address
+    /// that it has.
+    fn put_behind_fence(&mut self, address: &VirtualAddress) -> Result<()> {
+        if self.state(address)?.present || !self.fence.as_ref().is_ok_and(fence::Kernel::is_complete) {
             return Ok(());
         }
-        self.remove(address).and(closed)
-    }
-
-    fn keep_behind_fence(&mut self, address: &VirtualAddress) -> Result<()> {
-        // Another program may have flushed the rules since the last renewal. If it has removed only one table, the
-        // others could not be closed.
-        self.raise_fence()?;
-        self.close_fence(address)?;
+        self.mend_fence(address)?;
         let interface = self.link_of(address)?.index;
-        self.keep(address, interface, clock::now() + LONGEST_SUSPENSION)?;
-        // The next lease is to shorten the lifetime again.
-        self.kept.remove(address);
-        self.suspended.insert(address.clone());
-        Ok(())
-    }
-
-    /// Removes the suspended addresses if a reload of the firewall has taken their fence away.
-    fn check_fence(&mut self) -> Result<()> {
-        self.next_check = tokio::time::Instant::now() + CHECK_PERIOD;
-        if self.fence.as_mut().is_ok_and(fence::Kernel::is_flushed) {
-            // The next lease is to install the fence again.
-            self.fenced.clear();
-            let results = Vec::from_iter(self.suspended.clone().iter().map(|address| self.remove(address)));
-            return results.into_iter().collect();
-        }
-        Ok(())
+        self.keep(address, interface, clock::now())
     }
 
     fn remove(&mut self, address: &VirtualAddress) -> Result<()> {
@@ -271,7 +252,6 @@ impl Platform {
             self.addresses.remove(found)?;
         }
         caught_up?;
-        self.suspended.remove(address);
         Ok(())
     }
 
@@ -300,10 +280,6 @@ impl Platform {
                 changed = self.monitor.changed() => {
                     let (address, state) = changed?;
                     return Ok(Event::Address { address, state });
-                }
-                () = tokio::time::sleep_until(self.next_check), if !self.suspended.is_empty() => {
-                    self.check_fence()?;
-                    continue;
                 }
                 heard = heard(self.arp.as_ref()) => heard?,
                 heard = heard(self.ndp.as_ref()) => heard?,

@@ -101,11 +101,31 @@ fn check_node(master: &Master, own: &[IpAddr], findings: &mut Findings) {
     }
 }
 
-/// Whether the node says that it is at a site that does not serve.
+/// Whether one site serves, and the master is not at this node's. In an unfinished switch the record names the new site
+/// already, so the master itself is asked where it is.
 fn stands_by(master: &Master) -> bool {
-    let peer = Peer::connect(&master.node, &master.node_login).ok();
-    let info = peer.and_then(|mut peer| ask::info(&mut peer, "replication"));
-    info.is_some_and(|info| info.lines().any(|line| line.starts_with("standby_lag_seconds:")))
+    let info_of =
+        |node: &Endpoint| ask::info(&mut Peer::connect(node, &master.node_login).ok()?, "replication");
+    let Some(own) = info_of(&master.node) else { return false };
+    let mut of_master = None;
+    if let Some(host) = ask::info_field(&own, "master_host")
+        && let Some(port) = ask::info_number(&own, "master_port").and_then(|port| port.try_into().ok())
+        && ask::info_field(&own, "insync_serving_site").is_some()
+    {
+        of_master = info_of(&Endpoint { host: host.into(), port });
+    }
+    is_away_from_master(&own, of_master.as_deref())
+}
+
+/// Judges by the INFO of a node, and that of its master if that answers.
+fn is_away_from_master(own: &str, of_master: Option<&str>) -> bool {
+    match (
+        ask::info_field(own, "insync_site"),
+        of_master.and_then(|info| ask::info_field(info, "insync_site")),
+    ) {
+        (Some(ours), Some(theirs)) => ours != theirs,
+        _ => ask::info_field(own, "standby_lag_seconds").is_some(),
+    }
 }
 
 /// Checks whether clients are served at an address that is on another host, or on none.
@@ -202,6 +222,14 @@ fn address(hex: &str) -> Option<IpAddr> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_address_of_a_site_is_expected_only_while_the_master_is_there() {
+        let (named, left) = ("insync_site:south\r\n", "insync_site:north\r\nstandby_lag_seconds:0.1\r\n");
+        assert!(is_away_from_master(named, Some("insync_site:north\r\n")), "a switch has only begun");
+        assert!(!is_away_from_master(left, Some("insync_site:north\r\n")));
+        assert!(is_away_from_master(left, None) && !is_away_from_master(named, None));
+    }
 
     fn ips(all: &[&str]) -> BTreeSet<IpAddr> {
         all.iter().map(|ip| ip.parse().unwrap()).collect()

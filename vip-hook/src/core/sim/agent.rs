@@ -214,7 +214,6 @@ impl World {
                     self.tell_of_address(host, number, 1);
                 }
             }
-            Action::Suspend if fence => it.kernel[number].live_until = 0,
             Action::Drop | Action::Suspend => {
                 let address = &mut it.kernel[number];
                 let vanished = address.present && address.ours;
