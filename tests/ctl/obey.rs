@@ -239,6 +239,21 @@ async fn recover_passes_over_no_replica_that_is_silent_only_towards_the_operator
 }
 
 #[tokio::test]
+async fn with_our_sentinel_recover_gives_up_no_master_that_the_sentinels_still_reach() {
+    let (hosts, adapt) = (Hosts::default(), |_, node| LINES.into_iter().fold(node, ServerSpec::line));
+    let mut deployment = hosts.under_sentinels(&[1, 2, 3], &[1, 2, 3], 30_000, adapt).await;
+    let entry = deployment.sentinels[2].addr().to_string();
+    obey(&entry, is_whole).await;
+    lose(deployment.sentinels.iter_mut(), |server| server.addr().ip() != ip(3));
+    // The master keeps the connections that it has, and takes no others.
+    deployment.nodes[0].ask::<()>(&["CONFIG", "SET", "bind", "127.0.0.9"]).await.unwrap();
+    let refusal = format!("still reaches {}", deployment.nodes[0].addr());
+    ctl(["recover", &entry, "--yes", "--timeout", "5s"]).await.ends(1, &[&refusal]);
+    let status = ctl(["status", &entry]).await;
+    assert!(!status.out.contains("redoubtctl recover"), "{}", status.out);
+}
+
+#[tokio::test]
 async fn with_our_sentinel_recover_passes_over_no_fuller_copy_and_tells_of_a_master_that_refuses() {
     let without_set = &LINES[1..];
     tokio::join!(recover_with_priority_0(&LINES), recover_with_priority_0(without_set));

@@ -38,6 +38,7 @@ in_both_modes!(
     a_switch_can_be_killed_at_each_step_and_copies_nothing: switches,
     the_standby_takes_over_and_the_other_site_keeps_its_last_writes_and_follows: takes_over,
     a_site_that_is_lost_in_the_middle_of_a_switch_is_not_forgotten: loses_site_in_switch,
+    a_standby_whose_hosts_are_apart_does_not_take_over: is_apart,
     the_archive_follows_a_switch_and_a_takeover: follows_the_serving_site
 );
 
@@ -204,7 +205,12 @@ async fn loses_site_in_switch(mut site: Site) {
     site.rig.end(&NORTH, End::Kill, &mut rand::rng()).await.unwrap();
     site.await_advice_to_recover().await;
     let recovery = site.ctl(&["recover", "--yes"]).await;
-    recovery.ends(0, &["This cannot stop the other site"]);
+    recovery.ends(0, &["This cannot stop the other site", "MAY LOSE", "Site south has all writes up to"]);
+    assert!(
+        !recovery.out.contains("every acknowledged write"),
+        "the other site may have gone on: {}",
+        recovery.out
+    );
     let mut plan = recovery
         .out
         .lines()
@@ -214,6 +220,49 @@ async fn loses_site_in_switch(mut site: Site) {
     site.check_reads().await.unwrap();
     site.rig.boot(&NORTH).await.unwrap();
     site.is_served_by("south", &["data-set-aside"]).await;
+}
+
+async fn is_apart(mut site: Site) {
+    site.rig.end(&NORTH, End::Kill, &mut rand::rng()).await.unwrap();
+    site.rig.cut_line(&SOUTH[..1], true).unwrap();
+    let is_noticed = async || match site.ctl(&["status", "--json"]).await.out {
+        status if status.contains("members-apart") => Ok(()),
+        status => Err(status),
+    };
+    wait::calmly_until("the hosts miss each other", LIMIT, is_noticed).await.unwrap();
+    site.ctl(&["recover", "--yes", "--timeout", "6s"]).await.ends(3, &["stop one side"]);
+    site.rig.cut_line(&SOUTH[..1], false).unwrap();
+    let is_mended = async || match site.ctl(&["recover", "--dry-run"]).await.out {
+        plan if plan.contains("Let site south take over") => Ok(()),
+        refusal => Err(refusal),
+    };
+    wait::calmly_until("the hosts hear each other", LIMIT, is_mended).await.unwrap();
+    site.ctl(&["recover", "--yes"]).await.ends(0, &["Site south serves in the place of north"]);
+    site.check_reads().await.unwrap();
+}
+
+#[test]
+fn with_netns_a_site_that_has_lost_two_hosts_is_taken_over_as_a_whole() {
+    tell(
+        "with_netns_a_site_that_has_lost_two_hosts_is_taken_over_as_a_whole",
+        Mode::Cluster,
+        async |mut site| {
+            // Each shard has two nodes at the serving site, so one shard loses both.
+            site.rig.end(&NORTH[..2], End::Kill, &mut rand::rng()).await.unwrap();
+            site.await_advice_to_recover().await;
+            let recovery = site.ctl(&["recover", "--yes"]).await;
+            recovery.ends(
+                0,
+                &["Switch the shards of", "must not start", "Site south serves in the place of north"],
+            );
+            assert!(!recovery.out.contains("and stands by"), "{}", recovery.out);
+            for node in site.rig.servers_on(&NORTH[2..]) {
+                assert_eq!(node.info("replication").await.unwrap()["role"], "slave");
+            }
+            site.write().await.unwrap();
+            site.check_reads().await.unwrap();
+        },
+    );
 }
 
 #[test]

@@ -28,6 +28,7 @@ pub mod survey;
 #[cfg(test)]
 mod testing;
 mod virtual_ip;
+mod witnesses;
 mod zones;
 
 use std::collections::{BTreeMap, BTreeSet};

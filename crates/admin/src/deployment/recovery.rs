@@ -95,6 +95,21 @@ impl Deployment {
         self.view(node.shard).has_every_write(&node.member.address)
     }
 
+    /// Whether the members that are down cannot have gone on without a node that [has every write](Self::has_every_write).
+    /// Only a majority of the voters is sure to know the newest record, and a standby has none.
+    pub fn knows_newest_record(&self, shard: usize) -> bool {
+        let lacks_majority = |(_, report): &(_, &Fields)| match self.mode {
+            Mode::Cluster => self.has_lost_most_voters(report),
+            _ => {
+                let count = |name| field(report, name).parse::<u64>().unwrap_or(0);
+                2 * count("sentinels-in-reach") <= count("sentinels")
+            }
+        };
+        let has_voters =
+            self.takeover_site(shard).is_none() && !self.set_reports(shard).iter().all(lacks_majority);
+        has_voters || self.nodes_of(shard).all(|node| node.member.answers())
+    }
+
     /// Whether a node has keys whose files did not tell their epoch, so that it ranks low although it may be the fullest.
     pub fn is_of_unknown_age(&self, node: &Node) -> bool {
         // A node that has lost `dump.rdb.insync` does not know itself that there are epochs.

@@ -165,7 +165,8 @@ fn plan(deployment: &Deployment, site: Site) -> Vec<String> {
     steps
 }
 
-fn switch(ctl: &mut Ctl, before: &Deployment, site: Site) -> Result {
+/// Moves the masters and the voters of all shards to `site`. The troubles that the deployment had `before` may last.
+pub fn switch(ctl: &mut Ctl, before: &Deployment, site: Site) -> Result {
     retry(ctl, |ctl| {
         // A failover may have brought a master that had not heard of the new site yet.
         for master in ctl.survey()?.masters_to_switch() {

@@ -7,12 +7,12 @@ use redoubt_admin::link::nodes;
 use redoubt_admin::terminal::joined;
 use redoubt_wire::slot_set::SlotSet;
 
-use super::{insist, order, takes_writes};
+use super::{insist, order, takeover, takes_writes};
 use crate::ctl::Ctl;
 
 /// The nodes that have to be forgotten: those of shards without a copy, and voters of a record that has lost most of them.
 /// Others stay known, so that they follow their shard's master if they return.
-fn gone<'a>(deployment: &'a Deployment, shards: &[usize]) -> Vec<&'a Node> {
+pub fn gone<'a>(deployment: &'a Deployment, shards: &[usize]) -> Vec<&'a Node> {
     let is_lost_voter = |node: &Node, shard: usize| {
         let Some(view) = deployment.copies_of(shard).first().and_then(|best| best.cluster.as_ref()) else {
             return false;
@@ -28,24 +28,6 @@ fn gone<'a>(deployment: &'a Deployment, shards: &[usize]) -> Vec<&'a Node> {
         !node.member.answers() && (has_no_copy || shards.iter().any(|shard| is_lost_voter(node, *shard)))
     };
     deployment.nodes.iter().filter(is_gone).collect()
-}
-
-/// Names a node that the plan gives up or passes over, although another node still hears from it. It is then only hidden
-/// from here, or has stopped a moment ago.
-pub fn still_heard(deployment: &Deployment, shards: &[usize]) -> Option<String> {
-    let silent =
-        deployment.nodes.iter().filter(|node| shards.contains(&node.shard) && !node.member.answers());
-    // A node that loads has no bus yet, and so suspects nobody.
-    let witnesses = || deployment.nodes.iter().filter(|node| !node.member.info.loading);
-    gone(deployment, shards).into_iter().chain(silent).find_map(|node| {
-        let id = node.id?;
-        let hears = |other: &&Node| other.cluster.as_ref().is_some_and(|view| view.heard.contains(&id));
-        let witness = witnesses().find(hears)?;
-        Some(format!(
-            "{} still reaches {}, so that is not gone. Let it answer this host, or stop it.",
-            witness.member, node.member
-        ))
-    })
 }
 
 /// Whether slots have no owner, as after a run that ended when it had forgotten their master.
@@ -121,7 +103,7 @@ pub fn recover(ctl: &Ctl, deployment: &Deployment, shards: &[usize]) -> Result {
     let mut running = deployment.nodes.iter().filter(|node| node.member.answers());
     running.clone().try_for_each(|node| forget(ctl, node, gone.iter()))?;
     // The shards of a standby stand at different moments, so a slot that was moving may have lost its owner only now.
-    let is_takeover = shards.iter().any(|shard| deployment.takeover_site(*shard).is_some());
+    let is_takeover = takeover::site(deployment, shards).is_some();
     let lacks_owner = has_uncovered(deployment) || (is_takeover && has_uncovered(&ctl.survey()?));
     if let Some(entry) = running.next().filter(|_| successors.len() < shards.len() || lacks_owner) {
         let serving = deployment.nodes.iter().find(|node| node.member.answers() && deployment.serves(node));

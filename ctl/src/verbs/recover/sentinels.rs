@@ -61,12 +61,6 @@ fn successor(deployment: &Deployment) -> Option<&Node> {
     deployment.copies_of(0).into_iter().find(|node| node.member.info.slave_priority != Some(0))
 }
 
-/// Fails if Sentinels that run do not reach each other. Each would give up the other, and together they may be a majority.
-pub fn demand_links(deployment: &Deployment) -> Result {
-    let Some(found) = deployment.finding(&["members-apart"]) else { return Ok(()) };
-    Err(Error::no(format_args!("{found} If that cannot be mended, stop one side.")))
-}
-
 /// Fails if the Sentinels would pass over the fullest copy, which the new master would then overwrite.
 pub fn demand_fullest_may_lead(deployment: &Deployment) -> Result {
     let will_choose = has_set(deployment) || !deployment.master_of(0).member.answers();

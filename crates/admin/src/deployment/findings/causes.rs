@@ -17,6 +17,8 @@ fn causes_of(name: &str) -> &'static [&'static str] {
         "master-down" | "member-down" => &["no-quorum", "set-blocked"],
         "members-apart" | "sentinel-misses-member" => &["sentinel-id-shared"],
         "node-sick" => &["disk-fails"],
+        "loading" | "replica-copies" => &["aside-waits"],
+        "no-quorum" => &["master-hidden"],
         // A recovery that was interrupted leaves these, and `cluster fix` needs masters that serve.
         "slots-uncovered" => &["set-blocked"],
         // The removal of a dead member brings no address back, and takes a while.

@@ -189,6 +189,12 @@ impl Fix {
 
     /// Starting the members that are down, or else `recover`.
     pub(super) fn start_or_recover(deployment: &Deployment) -> Fix {
+        if let Some((master, replica)) = deployment.hidden_master() {
+            return Fix::wait(&format!(
+                "Give nothing up while {master} runs. If this lasts, repair the network of this host, or run this on {}.",
+                replica.host
+            ));
+        }
         let recover = Act::run(["recover"]);
         let mut text = format!("Start the members that are down. If they are gone for good, run {recover}.");
         if deployment.serving_site().is_named() {

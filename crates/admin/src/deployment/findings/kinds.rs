@@ -16,6 +16,7 @@ fn all() -> impl Iterator<Item = &'static Kind> {
 #[rustfmt::skip]
 const IN_BOTH_MODES: &[Kind] = &[
     ("master-down", &[Outage], "A master does not answer."),
+    ("master-hidden", &[Degraded], "A master does not answer `redoubtctl`, but a replica still gets its stream. So it is not known whether clients are served."),
     ("member-down", &[Degraded], "A replica or a Sentinel does not answer."),
     ("members-apart", &[Degraded], "Members that a failover needs are running, but cannot reach each other."),
     ("login-refused", &[Outage, Degraded], "A member's state is unknown, because it refuses the login of `redoubtctl`."),
@@ -31,6 +32,7 @@ const IN_BOTH_MODES: &[Kind] = &[
     ("certificate-lacks-address", &[Risk], "A member's certificate does not list its address or the virtual IP."),
     ("certificate-unusable", &[Degraded], "A member has failed to read its changed certificate files."),
     ("data-set-aside", &[Risk], "A node has discarded data, for example to resynchronise, and [keeps a copy in a file](last-copy.md#what-is-replaced-is-set-aside)."),
+    ("aside-waits", &[Degraded], "A node [waits for room on its disk](last-copy.md#when-the-disk-has-no-room), to keep data that it has to discard."),
     ("replica-detached", &[Degraded], "A replica has no link to its master."),
     ("replica-copies", &[Degraded], "A replica is in a full synchronisation."),
     ("replica-holds-back", &[Degraded], "A replica [refuses to resynchronise](last-copy.md), since it may have the last copy of the data."),

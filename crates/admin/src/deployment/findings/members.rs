@@ -22,6 +22,20 @@ pub(super) fn judge(deployment: &Deployment, found: &mut Found) {
         let is_needed = deployment.serves(node);
         match &node.member.absence {
             Some(Absence::Down(why)) if deployment.needs_recovery(node.shard) => {
+                if is_needed && let Some(replica) = deployment.follower_of(&node.member) {
+                    let text = format!(
+                        "Master {} does not answer this host, but {replica} still gets its stream. So it may well serve clients. {why}",
+                        node.member
+                    );
+                    found.add(
+                        Degraded,
+                        "master-hidden",
+                        [&node.member],
+                        text,
+                        Fix::start_or_recover(deployment),
+                    );
+                    continue;
+                }
                 let (gravity, name, kind) = if is_needed {
                     (Outage, "master-down", "Master")
                 } else {
@@ -33,6 +47,7 @@ pub(super) fn judge(deployment: &Deployment, found: &mut Found) {
             _ => judge_member(deployment, &node.member, if is_needed { "Master" } else { "Node" }, found),
         }
         judge_disk(node, is_needed, found);
+        judge_aside(&node.member, found);
         judge_sickness(node, is_needed, found);
         judge_memory(node, is_needed, found);
     }
@@ -247,8 +262,23 @@ fn judge_disk(node: &Node, is_master: bool, found: &mut Found) {
         let fix = Fix::new(fix, [Act::repair(member)].into_iter().chain(retry));
         found.add(gravity, "disk-fails", [member], format!("Node {member} cannot {what}{effect}."), fix);
     }
+}
+
+fn judge_aside(member: &Member, found: &mut Found) {
+    let info = &member.info;
+    if info.aside_in_progress && info.aside_last_status == Health::Bad {
+        let text = format!(
+            "Node {member} has to give up data that may exist nowhere else, and cannot write them to its disk. It copies no master until it can."
+        );
+        let fix = "Free space in its `dir`, or repair the disk: its log has the error. The node then goes on by itself. If those \
+                   data may go, send it `CONFIG SET set-aside-replaced-data no`, and `yes` again once it follows its master.";
+        found.add(Degraded, "aside-waits", [member], text, Fix::new(fix, [Act::repair(member)]));
+    }
     if let file @ [_, ..] = info.aside_file.as_bytes() {
-        let text = format!("Node {member} gave up data, and set them aside as {}.", file.escape_ascii());
+        let mut text = format!("Node {member} gave up data, and set them aside as {}.", file.escape_ascii());
+        if info.aside_files > 1 {
+            text += &format!(" That is the newest of {} such files.", info.aside_files);
+        }
         let fix = format!(
             "As root on {}, `redoubtctl restore FILE --merge` adds those of its keys that are missing, also ones that were deleted \
              on purpose. Then delete the file, or move it away.",

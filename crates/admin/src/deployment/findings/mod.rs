@@ -76,7 +76,7 @@ impl Finding {
     /// Whether no member may be removed while this lasts. Dead Sentinels may be the reason why no agent holds the virtual
     /// IP, so that outage does not count.
     pub fn keeps_members_in(&self) -> bool {
-        self.gravity == Gravity::Outage && self.name != "virtual-ip-astray"
+        self.name == "master-hidden" || (self.gravity == Gravity::Outage && self.name != "virtual-ip-astray")
     }
 }
 
