@@ -13,7 +13,7 @@ use redoubt_lab::scratch::Scratch;
 use redoubt_lab::server::ServerSpec;
 use redoubt_simkit::seeds::Seeds;
 
-const MAXMEMORY: usize = 128 << 20;
+const MAXMEMORY: usize = 256 << 20;
 const CONSUMERS: u64 = 16;
 const STEPS: usize = 8;
 const LISTS: usize = 6;

@@ -265,10 +265,10 @@ pub struct Running {
 }
 
 impl Running {
-    /// Whether `maxmemory-clients` limits the running command.
+    /// Whether `maxmemory-clients` limits the running command. A write that another node has made must not fail here.
     #[inline]
     pub(crate) fn has_limited_room(&self) -> bool {
-        self.room.is_some_and(|room| room != usize::MAX)
+        self.room.is_some_and(|room| room != usize::MAX) && !self.applying
     }
 
     /// The length of the running command's reply, which begins at `start`, with the strings that it has left as holes.
