@@ -46,6 +46,16 @@ impl Stream {
         Ok(Stream::new(socket, Some(Arc::new(Mutex::new(*session)))))
     }
 
+    /// Checks that the server is the `host` that was called. A failure is logged, at a bounded rate.
+    ///
+    /// # Errors
+    /// See [`Certificates::check_server`].
+    pub fn check_server(&self, certificates: &Certificates, host: &str) -> io::Result<()> {
+        let peer = self.socket.peer_addr()?;
+        let checked = certificates.check_server(self.peer_certificate(), host, peer.ip());
+        checked.inspect_err(|error| failure::log(peer, error))
+    }
+
     /// The socket, for its addresses and options.
     pub fn tcp(&self) -> &TcpStream {
         &self.socket

@@ -50,9 +50,16 @@ struct Handle {
 /// The part of a connection that its task shares.
 #[derive(Default)]
 struct Shared {
-    /// The address of the other end, once the connection is established.
-    peer: OnceLock<SocketAddr>,
+    /// The other end, once the connection is established.
+    peer: OnceLock<Peer>,
     host_watch: HostWatch,
+}
+
+/// The other end of a connection, and the host name under which the Sentinel knows it.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct Peer {
+    address: SocketAddr,
+    host: String,
 }
 
 /// The settings with which outgoing connections are made.
@@ -63,8 +70,12 @@ struct Dialler {
 }
 
 impl Dialler {
-    async fn dial(&self, address: SocketAddr) -> io::Result<Stream> {
-        dial::to_any([address], self.source, self.tls.as_ref()).await
+    async fn dial(&self, Peer { address, host }: &Peer) -> io::Result<Stream> {
+        let stream = dial::to_any([*address], self.source, self.tls.as_ref()).await?;
+        if let Some(certificates) = &self.tls {
+            stream.check_server(certificates, host)?;
+        }
+        Ok(stream)
     }
 }
 
@@ -132,7 +143,7 @@ impl Links {
     pub(super) fn trial(&self, is_instance: impl Fn(ConnId) -> bool) -> Trial {
         let open =
             self.open.iter().filter(|(conn, handle)| is_instance(**conn) && !handle.task.is_finished());
-        let addresses = open.filter_map(|(_, handle)| handle.shared.peer.get().copied()).collect();
+        let addresses = open.filter_map(|(_, handle)| handle.shared.peer.get().cloned()).collect();
         Trial { addresses, source: self.dialler.source }
     }
 
@@ -152,7 +163,7 @@ impl Links {
 
 /// A check that instances accept the new kind of connection (plain or TLS), before their links switch to it.
 pub(super) struct Trial {
-    addresses: BTreeSet<SocketAddr>,
+    addresses: BTreeSet<Peer>,
     source: Option<IpAddr>,
 }
 
@@ -166,9 +177,11 @@ impl Trial {
         let dialler = Dialler { source: self.source, tls };
         let (mut addresses, mut asked) = (self.addresses.into_iter(), JoinSet::new());
         loop {
-            for address in addresses.by_ref().take(TRIED_AT_ONCE - asked.len()) {
+            for peer in addresses.by_ref().take(TRIED_AT_ONCE - asked.len()) {
                 let dialler = dialler.clone();
-                asked.spawn(async move { (address, timeout(TRIAL_TIMEOUT, ping(&dialler, address)).await) });
+                asked.spawn(
+                    async move { (peer.address, timeout(TRIAL_TIMEOUT, ping(&dialler, &peer)).await) },
+                );
             }
             let Some(done) = asked.join_next().await else { return Ok(()) };
             let (address, why) = match done.map_err(|error| error.to_string())? {
@@ -184,8 +197,8 @@ impl Trial {
     }
 }
 
-async fn ping(dialler: &Dialler, address: SocketAddr) -> io::Result<()> {
-    let mut stream = dialler.dial(address).await?;
+async fn ping(dialler: &Dialler, peer: &Peer) -> io::Result<()> {
+    let mut stream = dialler.dial(peer).await?;
     stream.write_all(b"*1\r\n$4\r\nPING\r\n").await?;
     ValueReader::new(Limits::of_parts(LIMITS)).read_async(&mut stream).await?;
     Ok(())
@@ -209,8 +222,9 @@ async fn run(
 ) -> Result<(), Ended> {
     let no_ip = |_| Ended::Attempt(io::Error::other(format!("'{}' is no IP address", addr.ip)));
     let address = SocketAddr::new(addr.ip.parse().map_err(no_ip)?, addr.port);
-    let stream = dialler.dial(address).await.map_err(Ended::Attempt)?;
-    shared.peer.get_or_init(|| address);
+    let peer = Peer { address, host: addr.host.clone() };
+    let stream = dialler.dial(&peer).await.map_err(Ended::Attempt)?;
+    shared.peer.get_or_init(|| peer);
     let watched = Watched::of(stream.tcp()).map_err(Ended::Connection)?;
     let local_ip = stream.tcp().local_addr().ok().map(|a| a.ip().to_canonical().to_string());
     if let Some(certificate) = stream.peer_certificate() {

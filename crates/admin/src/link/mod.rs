@@ -445,6 +445,9 @@ fn dial(
     for candidate in candidates {
         match Connection::open([candidate], timeout.min(CONNECT_TIMEOUT), Limits::default(), tls) {
             Ok(connection) => {
+                if let Some(tls) = tls {
+                    tls.check_server(connection.stream().peer_certificate(), &address.host, candidate.ip())?;
+                }
                 connection.set_timeouts(timeout + GRACE, timeout)?;
                 return Ok((connection, candidate.ip()));
             }

@@ -51,6 +51,11 @@ struct Identity {
 }
 
 impl Loaded {
+    /// The certificates that this program shows, as a server and as a client.
+    pub fn own_certificates(&self) -> impl Iterator<Item = &Certificate> {
+        self.shown[..2].iter().flatten().map(|shown| &shown.certificate)
+    }
+
     pub fn read(settings: Settings, purpose: Purpose) -> Result<Loaded, SetupError> {
         // Take the fingerprint first, so that a file which changes while it is read is read again.
         let fingerprint = Fingerprint::of(&settings);

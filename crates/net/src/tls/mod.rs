@@ -15,6 +15,7 @@ pub(crate) mod failure;
 mod files;
 #[cfg(any(test, feature = "fuzzing"))]
 pub mod fuzzing;
+mod identity;
 mod keys;
 mod loaded;
 mod peer;
