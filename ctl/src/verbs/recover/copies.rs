@@ -59,9 +59,8 @@ pub fn show(ctl: &Ctl, deployment: &Deployment, shards: &[usize]) {
     let mut given_up = Vec::from_iter(deployment.down());
     if let Some(site) = takeover::site(deployment, shards) {
         // A takeover needs no vote from the other site. Only shards that recover at that site make the nodes forget any.
-        given_up.clear();
-        if deployment.mode == Mode::Cluster {
-            given_up.extend(cluster::gone(deployment, shards).into_iter().map(|node| &node.member));
+        if deployment.mode != Mode::Cluster || cluster::gone(deployment, shards).is_empty() {
+            given_up.clear();
         }
         takeover::explain(ctl, site, deployment, shards, given_up.is_empty());
     }

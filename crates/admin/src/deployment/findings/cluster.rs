@@ -26,8 +26,15 @@ pub(super) fn judge(deployment: &Deployment, found: &mut Found) {
         };
         found.add(Outage, "slots-uncovered", [], text, fix);
     }
-    if let down @ [_, ..] = &those(&|view| !view.is_up)[..] {
-        let text = format!("The cluster is down for {}.", listed(down));
+    let mut down = those(&|view| !view.is_up);
+    if deployment.hidden_master().is_some() {
+        // Nodes that stand by take no writes anyway, and say nothing about a site that they miss.
+        down.retain(|member| {
+            deployment.node_at(&member.address).is_none_or(|node| !deployment.stands_by(node))
+        });
+    }
+    if !down.is_empty() {
+        let text = format!("The cluster is down for {}.", listed(&down));
         let fix = "A node serves when it reaches most masters and knows a working owner of every slot: start those that are down.";
         found.add(Outage, "cluster-down", down.iter().copied(), text, fix);
     }

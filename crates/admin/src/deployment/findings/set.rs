@@ -9,7 +9,9 @@ pub(super) fn judge(deployment: &Deployment, found: &mut Found) {
     let masters = || deployment.serving();
     for master in masters() {
         let reports = deployment.set_reports(master.shard);
-        if !reports.is_empty() {
+        // Replicas that are cut off from a master which still runs know nothing of its set.
+        let is_hidden = !master.member.answers() && deployment.hidden_master().is_some();
+        if !reports.is_empty() && !(is_hidden && deployment.has_only_standby(master.shard)) {
             judge_set(deployment, master, &reports, found);
         }
         judge_zones(master, found);
