@@ -271,7 +271,11 @@ async fn recover_with_priority_0(lines: &[&str]) {
     let members = deployment.nodes[..1].iter_mut().chain(&mut deployment.sentinels);
     lose(members, |server| server.addr().ip() != ip(2));
     deployment.nodes[2].revive().await.unwrap();
-    let is_loaded = async || deployment.nodes[2].ask::<u64>(&["DBSIZE"]).await;
+    // The replica has no keys, so it answers LOADING to commands about them for as long as its master is down.
+    let is_loaded = async || match deployment.nodes[2].info("persistence").await {
+        Ok(info) if info["loading"] == "0" => Ok(()),
+        other => Err(format!("{other:?}")),
+    };
     wait::calmly_until("the stale replica has loaded", LIMIT, is_loaded).await.unwrap();
 
     let fullest = &deployment.nodes[1];
