@@ -140,7 +140,8 @@ async fn a_damaged_snapshot_leaves_a_replica_the_file_that_it_had() {
     let (master, _asks) = play_master(true, DAMAGED);
     let () = replica.ask(&["REPLICAOF", "127.0.0.1", &master.port().to_string()]).await.unwrap();
     logged(&replica, "Failed trying to load the MASTER synchronization DB").await;
-    assert_eq!(replica.ask::<u64>(&["DBSIZE"]).await.unwrap(), 0, "it gave its data up for the snapshot");
+    assert!(replica.info("keyspace").await.unwrap().is_empty(), "it gave its data up for the snapshot");
+    assert!(replica.ask::<u64>(&["DBSIZE"]).await.unwrap_err().to_string().contains("no whole copy"));
     end(&replica).await;
     replica.restart().await.unwrap();
     assert_eq!(replica.ask::<String>(&["GET", "kept"]).await.unwrap(), "1");

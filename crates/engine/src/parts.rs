@@ -40,7 +40,8 @@ pub struct Dataset {
     pub(crate) keyspace: Keyspace,
     /// A dataset that is being loaded beside the current one, and will replace it.
     pub(crate) incoming: Option<Keyspace>,
-    /// The keys are only the sound part of damaged files, and no master has made up for the rest yet.
+    /// The keys are only the sound part of damaged files, and no master has made up for the rest yet. The driver writes no
+    /// data file meanwhile.
     pub is_partial: bool,
     /// Whether a dataset is being loaded.
     pub loading: Loading,

@@ -160,7 +160,7 @@ pub(crate) fn trim(shared: &Shared) {
 fn has_all_since(core: &Core, epoch: u64) -> bool {
     let (engine, insync) = (&core.engine, &core.engine.replication.feed.insync);
     let has_new_files = engine.dataset.loading == Loading::No
-        && !core.keeps_damaged_files
+        && !core.engine.dataset.is_partial
         && (is_filed(core) || !engine.settings.config.appendonly);
     has_new_files && insync.vouches_for().is_some_and(|lossless| lossless.covers(epoch))
 }

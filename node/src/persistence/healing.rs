@@ -80,7 +80,6 @@ pub(crate) fn keep_damaged_files(shared: &Shared, damage: &Damage, terms: Option
     let mut core = shared.lock();
     core.engine.figures.history.add(event);
     core.engine.figures.facts.persistence.file.stale = true;
-    core.keeps_damaged_files = true;
     core.engine.dataset.is_partial = true;
 }
 
@@ -137,7 +136,7 @@ pub fn cut_off_torn_write(config: &Config) -> Result<(), AofError> {
 /// Lets a damaged node write files again, once it follows a master or serves as one.
 pub(crate) fn end_keeping_if_confirmed(core: &mut Core) {
     let replication = &mut core.engine.replication;
-    core.keeps_damaged_files = match replication.link().map(|link| link.state()) {
+    core.engine.dataset.is_partial = match replication.link().map(|link| link.state()) {
         Some(LinkState::Connected) => {
             replication.feed.insync.note_synchronised();
             false
@@ -145,5 +144,4 @@ pub(crate) fn end_keeping_if_confirmed(core: &mut Core) {
         Some(_) => true,
         None => replication.feed.insync.is_waiting(),
     };
-    core.engine.dataset.is_partial = core.keeps_damaged_files;
 }

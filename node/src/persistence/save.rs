@@ -269,7 +269,7 @@ pub fn save_point_due(core: &Core, now_ms: i64) -> bool {
     if snapshot_points.save_waits {
         return true;
     }
-    if core.keeps_damaged_files || set_goes_first(core) {
+    if core.engine.dataset.is_partial || set_goes_first(core) {
         return false;
     }
     let seconds = (now_ms - core.engine.figures.facts.persistence.last_save_ms) / 1000;

@@ -275,7 +275,7 @@ impl Attempt<'_> {
                 notice!("Calling fsync() on the AOF file.");
             }
             // Do not save during a load: the data loaded so far are less than the file holds.
-            let has_less_than_files = lost_its_data(&core) || core.keeps_damaged_files;
+            let has_less_than_files = lost_its_data(&core) || core.engine.dataset.is_partial;
             core.engine.dataset.loading != Loading::Exclusive
                 && options
                     .save

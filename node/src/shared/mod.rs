@@ -116,8 +116,6 @@ pub struct Core {
     /// The driver's part in the in-sync set.
     pub(crate) insync: InSync,
     pub(crate) client_memory: ClientMemory,
-    /// The node has started with damaged files, and writes none by itself until it has a confirmed master.
-    pub(crate) keeps_damaged_files: bool,
 }
 
 /// The engine's lock, held for one batch. It cannot be held across an `.await` of a task, since it must not move to another
@@ -269,7 +267,6 @@ impl Core {
             feeding: Feeding::default(),
             insync: InSync::default(),
             client_memory: ClientMemory::default(),
-            keeps_damaged_files: false,
         }
     }
 

@@ -416,7 +416,7 @@ pub(crate) fn wait_for_disk(shared: &Shared, core: &Core) -> Option<u64> {
 
 /// Brings the file into line with the configuration and with changes to the dataset. Called after each batch.
 pub(crate) fn follow_file(shared: &Shared, core: &mut Core) {
-    if core.keeps_damaged_files {
+    if core.engine.dataset.is_partial {
         end_keeping_if_confirmed(core);
     }
     let engine = &mut core.engine;
@@ -437,7 +437,7 @@ pub(crate) fn follow_file(shared: &Shared, core: &mut Core) {
         shared.aof.wake();
     }
     match file.mode {
-        FileMode::Off if appendonly && !loads && !core.keeps_damaged_files => {
+        FileMode::Off if appendonly && !loads && !core.engine.dataset.is_partial => {
             file.stale = false;
             // A node that gave its data up for a master's holds less than the append-only file does, so it must not
             // start a new file.

@@ -142,7 +142,7 @@ impl Pass<'_> {
             let core = shared.lock();
             let config = &core.engine.settings.config;
             let is_kept = core.engine.replication.feed.insync.is_on() && !config.save.is_empty();
-            (is_kept && !core.keeps_damaged_files).then(|| rdb_file(config))
+            (is_kept && !core.engine.dataset.is_partial).then(|| rdb_file(config))
         };
         let Some(path) = own_path().filter(|path| shared.aside.was_own(path)) else { return };
         let inode = inode_of(&path);
