@@ -1,14 +1,10 @@
 //! Takes passwords off this process's command line, which every user of the machine can read.
-//!
-//! The kernel shows the arguments from the process's own memory. Writing there through `/proc/self/mem` needs no unsafe
-//! code. The verbs have their own copy of the arguments by then.
+//! The verbs have their own copy of the arguments by then.
 
-use std::fs::{self, File};
-use std::io;
-use std::os::unix::fs::FileExt;
+use std::{fs, io};
 
-/// The field `arg_start` of `/proc/self/stat`, counted from the one after the program's name.
-const ARGUMENTS_FIELD: usize = 45;
+use redoubt_wire::directives::show_in_process_list;
+
 /// The endings of the options, directives and commands that a secret follows, such as `--pass` and `masterauth`.
 const BEFORE_SECRET: [&str; 4] = ["pass", "auth", "secret", "password"];
 
@@ -16,15 +12,7 @@ const BEFORE_SECRET: [&str; 4] = ["pass", "auth", "secret", "password"];
 pub(crate) fn hide_secrets(typed: Option<&str>) -> io::Result<()> {
     let shown = fs::read("/proc/self/cmdline")?;
     let hidden = without_secrets(&shown, typed);
-    if hidden == shown {
-        return Ok(());
-    }
-    let stat = fs::read_to_string("/proc/self/stat")?;
-    let (_, fields) = stat.rsplit_once(')').unwrap_or_default();
-    let Some(Ok(start)) = fields.split_whitespace().nth(ARGUMENTS_FIELD).map(str::parse) else {
-        return Err(io::Error::other("/proc/self/stat does not say where the arguments are"));
-    };
-    File::options().write(true).open("/proc/self/mem")?.write_all_at(&hidden, start)
+    if hidden == shown { Ok(()) } else { show_in_process_list(&hidden) }
 }
 
 /// The arguments, each of which ends with a zero byte, with asterisks for their secrets.

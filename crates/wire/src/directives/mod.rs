@@ -29,8 +29,8 @@ pub(crate) use error::os_text;
 pub use include::{Reread, from_start, is_yaml, load, reread};
 pub use memory::{memory, memory_text};
 pub use mistakes::{meant, odd_character, suspicion};
-pub use secrets::hide_in_process_list;
 pub(crate) use secrets::holds_password;
+pub use secrets::{hide_in_process_list, show_in_process_list};
 
 use crate::quoting::{quote, split};
 

@@ -88,12 +88,20 @@ pub fn hide_in_process_list() -> io::Result<()> {
     if !mask_options(&mut arguments) {
         return Ok(());
     }
+    show_in_process_list(&arguments)
+}
+
+/// Overwrites this process's arguments with others of the same length, each of which ends with a zero.
+///
+/// # Errors
+/// As for [`hide_in_process_list`].
+pub fn show_in_process_list(arguments: &[u8]) -> io::Result<()> {
     // Field 48 of proc_pid_stat(5) is the address of the arguments. The name before field 3 may have blanks.
     let stat = fs::read("/proc/self/stat")?;
     let stat = String::from_utf8_lossy(&stat);
     let address = stat.rsplit_once(") ").and_then(|(_, fields)| fields.split(' ').nth(48 - 3)?.parse().ok());
     let address = address.filter(|address| *address != 0).ok_or(io::ErrorKind::Unsupported)?;
-    fs::File::options().write(true).open("/proc/self/mem")?.write_all_at(&arguments, address)
+    fs::File::options().write(true).open("/proc/self/mem")?.write_all_at(arguments, address)
 }
 
 /// Puts stars in place of the secret values in `arguments`, each of which ends with a zero. Returns whether there were any.
