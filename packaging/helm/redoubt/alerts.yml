@@ -110,7 +110,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has given up its data for another history"
-          description: "The old data are in the file that aside_file in INFO names. Check whether you need them: the next such file replaces this one."
+          description: "The old data are in the file that aside_file in INFO names. Check whether you need them."
 
       - alert: RedoubtArchiveBehind
         expr: redoubt_archive_lag_seconds > 120 or redoubt_archive_silent_seconds > 30 or redoubt_archive_failing == 1

@@ -24,7 +24,7 @@ const MEASURE: &str = r#"for unit in $(systemctl show -P Id 'redoubt-*.service')
                 END { print unit, "allocated KiB", int((bytes["used_memory"] - bytes["mem_total_replication_buffers"]) / 1024) }'
     done
     { find /var/{lib,log}/redoubt -type f -printf '%k %p\n'; find -L /proc/[0-9]*/fd -maxdepth 1 -type f -links 0 -printf '%k\n'; } |
-        awk '{ sum[$2 ~ /damaged-|aside$/] += $1 } END { print "disk KiB", sum[0]; print "kept copies KiB", sum[1] + 0 }'"#;
+        awk '{ sum[$2 ~ /damaged-|\.aside/] += $1 } END { print "disk KiB", sum[0]; print "kept copies KiB", sum[1] + 0 }'"#;
 
 /// The samples of each series, one after each fault.
 #[derive(Default)]

@@ -53,6 +53,9 @@ pub fn report(ctl: &Ctl, deployment: Deployment, is_strict: bool) -> Result {
     match findings.first() {
         Some(worst) if worst.gravity == Gravity::Outage => Err(Error::no("Clients are refused.")),
         Some(_) if is_strict => Err(Error::no("There are findings (--strict).")),
+        _ if findings.iter().any(|finding| finding.name == "master-hidden") => {
+            Err("A master does not answer this host, so it is not known whether clients are served.".into())
+        }
         _ if deployment.masters().any(|master| master.member.refuses_login()) => {
             Err("A master refuses the login, so it is not known whether clients are served.".into())
         }

@@ -37,9 +37,9 @@ fn judge_fence(deployment: &Deployment, found: &mut Found) {
          the old copy of the data.",
         listed(&fenced)
     );
-    let fix = "Point the applications at the move's target, and then stop this deployment, since a restart lifts the \
-               fence. Only to go back, without the writes that the target has taken, send each of these nodes \
-               `CONFIG SET min-replicas-to-write 0`.";
+    let fix = "Point the applications at the move's target, and then stop this deployment. Only to go back, without the \
+               writes that the target has taken, send each of these nodes `CONFIG SET min-replicas-to-write 0`, and then \
+               have it rewrite its file.";
     found.add(Risk, "moved-away", fenced, text, fix);
 }
 

@@ -196,6 +196,7 @@ pub fn has_stale_copy(before: &Placement, now: &Deployment, node: &Node, unix_ms
     };
     let is_recent = unix_ms.abs_diff(before.unix_ms) < PLACEMENT_LIFE_MS;
     !node.member.info.aside_file.is_empty()
+        && node.member.info.aside_files <= 1
         && own.is_plain_copy
         && is_recent
         && now.nodes.iter().all(has_same_run)

@@ -56,7 +56,7 @@ pub fn describe(ctl: &Ctl, folder: &Folder, hosts: &[Host]) {
             "*** Without passwords, the application's certificate has all rights, as an administrator has.",
         ),
         (false, _, None) => out.say(
-            "*** Whoever reaches the bus, 10000 above each port, is a member. Close it with a firewall.",
+            "*** Whoever reads the traffic of the bus, 10000 above each port, can pose as a member. Keep the network closed.",
         ),
         _ => {}
     }
