@@ -202,3 +202,15 @@ async fn other_users_can_read_none_of_the_data_files() {
         assert_eq!(std::fs::metadata(data.join(name)).unwrap().mode() & 0o007, 0, "{name}");
     }
 }
+
+#[tokio::test]
+async fn the_stored_note_of_a_newer_snapshot_is_obeyed() {
+    let stored = concat!(env!("CARGO_MANIFEST_DIR"), "/../node/tests/stored/snapshot-is-newer");
+    let scratch = scratch();
+    let data = scratch.path().join("data");
+    assert!(std::process::Command::new("cp").args(["-r", stored]).arg(&data).status().unwrap().success());
+    let spec =
+        ServerSpec::with_file("node", &Binaries::locate(None, None).unwrap().node, &["appendonly yes"]);
+    let node = spec.line(format!("dir {}", data.display())).start(&scratch).await.unwrap();
+    assert_eq!(node.ask::<String>(&["GET", "key"]).await.unwrap(), "newer");
+}
