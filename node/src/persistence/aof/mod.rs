@@ -437,7 +437,7 @@ pub(crate) fn follow_file(shared: &Shared, core: &mut Core) {
         shared.aof.wake();
     }
     match file.mode {
-        FileMode::Off if appendonly && !loads && !core.engine.dataset.is_partial => {
+        FileMode::Off if appendonly && !loads && !engine.dataset.is_partial => {
             file.stale = false;
             // A node that gave its data up for a master's holds less than the append-only file does, so it must not
             // start a new file.
