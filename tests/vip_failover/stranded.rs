@@ -1,7 +1,6 @@
 //! Hosts that cannot hold the address although their nodes serve, and what agents find out about their networks.
 
 use std::collections::HashMap;
-use std::path::Path;
 
 use redoubt_lab::netns::{CLIENTS_VIP, Net, mac_text};
 use redoubt_lab::{binaries, wait};
@@ -91,38 +90,6 @@ fn with_netns_the_master_leaves_a_flapping_cable_once() {
         assert_eq!(site.sentinel_log(0).unwrap().matches("+switch-master").count(), 1);
         assert_eq!(site.holders(start).dual(), Duration::ZERO);
     });
-}
-
-#[test]
-#[ignore = "needs the programs that tests/released builds"]
-fn with_netns_and_with_released_programs_no_two_hosts_answer() {
-    let test = "stranded::with_netns_and_with_released_programs_no_two_hosts_answer";
-    run_on_site(
-        test,
-        || Shape { addresses: vec![VIP], ..two_networks() },
-        async |site| {
-            let (start, released) =
-                (Instant::now(), Path::new(env!("CARGO_TARGET_TMPDIR")).join("../released/third"));
-            site.shape.binaries.sentinel = released.join("redoubt-sentinel");
-            site.shape.mover = Mover::Agent(released.join("redoubt-vip-hook"));
-            site.sentinel(2).kill().unwrap();
-            site.start_sentinel(2).unwrap();
-            shown(site, 1, Some("ready")).await;
-            site.agent(1).kill().unwrap();
-            site.start_agent(1).unwrap();
-            shown(site, 1, None).await;
-            let hang = |site: &mut Site, host| site.agent(host).signal(Signal::SIGSTOP).unwrap();
-            assert_eq!(moves(site, "a hung agent", hang).await, 2, "an unknown host is no refuge");
-            site.agent(0).signal(Signal::SIGCONT).unwrap();
-            // The master's agent goes back too, which moves nothing.
-            site.agent(2).kill().unwrap();
-            site.start_agent(2).unwrap();
-            shown(site, 2, None).await;
-            assert_eq!(site.round(Fault::Cut).await.unwrap().from, 2);
-            rounds(site, Fault::Manual, 1).await;
-            assert_eq!((recorded(site, "silent"), site.holders(start).dual()), (1, Duration::ZERO));
-        },
-    );
 }
 
 #[test]

@@ -6,8 +6,8 @@
 //! - A reply waits at least until the set has the last heartbeat that has lengthened the lease. A lease can therefore
 //!   change with any heartbeat: no reply leaves under a longer one than the whole set has heard.
 //! - A master that still waits out its predecessor names at least the rest of that wait, so its successor covers both.
-//! - An announcement holds for one connection, and only in the process that heard it. Behind a master that names no
-//!   lease, the wait is 2 T.
+//! - An announcement holds for one connection, and only in the process that heard it. A successor that has heard
+//!   none waits for 2 T.
 
 use crate::Ms;
 
@@ -54,11 +54,6 @@ impl Lease {
         // The extra millisecond covers the rounding of two clocks.
         self.named_ms = self.length_ms.max(waits_ms + 1);
         self.named_ms
-    }
-
-    /// Takes the lease of a master that names none.
-    pub fn take_longest(&mut self, ack_timeout_ms: Ms) {
-        (self.length_ms, self.named_ms) = (2 * ack_timeout_ms, 0);
     }
 
     /// Lets the estimate of the round trip rise, until the next acknowledgement corrects it.

@@ -50,8 +50,6 @@ pub(crate) struct MasterState {
     pub waits_until: Ms,
     pub has_yielded: bool,
     pub stall: Option<Stall>,
-    /// See [`Member::use_long_lease`](crate::Member::use_long_lease).
-    pub uses_long_lease: bool,
     /// When the next regular heartbeat is due; `None` if the stream does not have the new terms yet.
     beat_at: Option<Ms>,
     /// The stream offset that a waiting reply needs.
@@ -82,7 +80,6 @@ impl MasterState {
             waits_until,
             has_yielded: false,
             stall: None,
-            uses_long_lease: false,
             beat_at: None,
             awaited: 0,
             lease_from: u64::MAX,
@@ -216,11 +213,7 @@ impl MasterState {
         let waits_ms =
             if self.planted.is(Mistake::HidesItsWait) { 0 } else { self.waits_until.saturating_sub(now) };
         let former_length_ms = self.lease.length_ms();
-        let mut lease_ms = Some(self.lease.announce(ack_timeout_ms, waits_ms));
-        if self.uses_long_lease {
-            self.lease.take_longest(ack_timeout_ms);
-            lease_ms = None;
-        }
+        let lease_ms = Some(self.lease.announce(ack_timeout_ms, waits_ms));
         if self.beat_at.is_none() || self.lease.length_ms() > former_length_ms {
             self.lease_from = facts.end + 1;
         }
@@ -229,8 +222,7 @@ impl MasterState {
             self.beat_at = Some(now + ack_timeout_ms.div_ceil(2));
         }
         self.awaited = 0;
-        let vouched = if self.uses_long_lease { 0 } else { self.vouched };
-        outputs.push_back(Output::Beat(Beat { terms: self.terms, lease_ms, vouched }));
+        outputs.push_back(Output::Beat(Beat { terms: self.terms, lease_ms, vouched: self.vouched }));
     }
 
     /// When the next update is due, if nothing happens.

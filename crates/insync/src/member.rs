@@ -109,7 +109,6 @@ pub struct Member {
     /// The pending wake-up call to the Sentinels: its reason, when it is repeated, and the delay after that.
     call: Option<(Need, Ms, Ms)>,
     outputs: VecDeque<Output>,
-    uses_long_lease: bool,
     planted: Planted,
 }
 
@@ -160,19 +159,12 @@ impl Member {
             hands_over_until: None,
             call: None,
             outputs: VecDeque::new(),
-            uses_long_lease: false,
             planted: Planted::default(),
         };
         if is_master {
             member.promoted();
         }
         member
-    }
-
-    /// Makes a simulated node behave like versions before 0.3.0, which use a lease of 2 T, name none, and heed none.
-    /// Nor do they know which records have lost nothing.
-    pub fn use_long_lease(&mut self) {
-        self.uses_long_lease = true;
     }
 
     /// Plants a deliberate mistake, right after the start.
@@ -582,9 +574,7 @@ impl Member {
             epoch: self.terms.epoch,
             data_epoch: self.data_epoch,
             promised: self.promised.max(self.terms.epoch),
-            lossless_since: (self.promised.max(self.terms.epoch) > 0 && !self.uses_long_lease)
-                .then(|| self.lossless.map_or(0, |lossless| lossless.since)),
-            takes_lossless_ask: self.is_on() && !self.uses_long_lease,
+            lossless_since: self.lossless.map_or(0, |lossless| lossless.since),
             set: self.master_state().map(|master_state| master_state.set.clone()),
             site: if self.settings.is_on() || self.is_on() { self.site } else { Site::NONE },
             serving_site: self.serving_site(),

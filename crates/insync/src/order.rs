@@ -34,8 +34,7 @@ pub enum Step {
     /// Be the master of a record with this set. A replica leaves its master and waits; a master that serves lets the set count.
     /// A leader must not ask again once it has begun to write the record: the node may have restarted and forgotten newer epochs.
     ///
-    /// The number is the `lossless_since` that the `Tell` will have, in case that never comes. Only a node that
-    /// [reports so](crate::Status::takes_lossless_ask) takes an order that has it.
+    /// The number is the `lossless_since` that the `Tell` will have, in case that never comes.
     Ask(Set, Option<u64>),
     /// Tells the master that a majority of the Sentinels has this record on disk. Only a master that serves a set takes
     /// it without an `Ask` of the same epoch.
@@ -50,8 +49,7 @@ pub enum Step {
         /// previous record. The node waits for its last master's lease instead, if it has heard one. 0 if no other master
         /// can have a proof.
         hush_ms: Ms,
-        /// The result of [`Record::lossless_since`](crate::record::Record::lossless_since) for the record before. Only a node
-        /// that reports [`Status::lossless_since`](crate::Status::lossless_since) takes an order that has this word.
+        /// The result of [`Record::lossless_since`](crate::record::Record::lossless_since) for the record before.
         lossless_since: Option<u64>,
     },
 }

@@ -55,14 +55,12 @@ pub struct Status {
     /// `insync_epoch`: the epoch of the newest record that the node knows. A master that has a `set` got it from this
     /// record.
     pub epoch: u64,
-    /// `insync_data_epoch`: the epoch of the last heartbeat in the node's data. For versions before 0.3.0 it is `epoch`.
+    /// `insync_data_epoch`: the epoch of the last heartbeat in the node's data.
     pub data_epoch: u64,
     /// `insync_promised`: the node refuses orders of lower epochs.
     pub promised: u64,
-    /// `insync_lossless_since`: the epoch since which the node knows of no lost write, or 0. Versions before 0.4.0 lack it.
-    pub lossless_since: Option<u64>,
-    /// `insync_ask:lossless`: the node takes an [`Ask`](crate::Step::Ask) with a number. Versions before 0.5.0 do not.
-    pub takes_lossless_ask: bool,
+    /// `insync_lossless_since`: the epoch since which the node knows of no lost write, or 0.
+    pub lossless_since: u64,
     /// `insync_set`: the in-sync set, on a master that serves or is stalled.
     pub set: Option<Set>,
     /// `insync_site`: the node's site, if it has one and is meant for a set.
@@ -103,11 +101,9 @@ impl Status {
             state: State::NAMES.iter().find(|(_, name)| field("insync_state") == Some(name))?.0,
             copy: CopyId::parse(field("insync_copy")?)?,
             epoch: number("insync_epoch")?,
-            data_epoch: field("insync_data_epoch")
-                .map_or(number("insync_epoch"), |word| word.parse().ok())?,
+            data_epoch: number("insync_data_epoch")?,
             promised: number("insync_promised")?,
-            lossless_since: field("insync_lossless_since").and_then(|word| word.parse().ok()),
-            takes_lossless_ask: field("insync_ask") == Some("lossless"),
+            lossless_since: number("insync_lossless_since")?,
             set: field("insync_set").and_then(Set::parse),
             site: field("insync_site").and_then(Site::parse).unwrap_or_default(),
             serving_site: field("insync_serving_site").and_then(Site::parse).unwrap_or_default(),
@@ -128,12 +124,8 @@ impl fmt::Display for Status {
         if self.promised > 0 {
             write!(f, "insync_epoch:{}\r\ninsync_promised:{}\r\n", self.epoch, self.promised)?;
             write!(f, "insync_data_epoch:{}\r\n", self.data_epoch)?;
-        }
-        if let Some(since) = self.lossless_since {
-            write!(f, "insync_lossless_since:{since}\r\n")?;
-        }
-        if self.takes_lossless_ask {
-            f.write_str("insync_ask:lossless\r\n")?;
+            // A Sentinel of release 0.5 puts `lossless_since` into its orders only if it finds both lines.
+            write!(f, "insync_lossless_since:{}\r\ninsync_ask:lossless\r\n", self.lossless_since)?;
         }
         if let Some(set) = &self.set {
             write!(f, "insync_set:{set}\r\ninsync_replicas:{}\r\n", set.replicas())?;

@@ -169,9 +169,9 @@ impl fmt::Display for Terms {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Beat {
     pub terms: Terms,
-    /// How long a successor has to wait (rule 9). Versions before 0.3.0 name no lease.
+    /// How long a successor has to wait (rule 9). Heartbeats in older files lack it.
     pub lease_ms: Option<Ms>,
-    /// The offset that the master vouches for (rule 12). Versions before 0.5.0 name none, which is 0.
+    /// The offset that the master vouches for (rule 12). Heartbeats in older files have none, which is 0.
     pub vouched: u64,
 }
 

@@ -152,8 +152,8 @@ pub struct Plan {
     pub recovers: bool,
     /// `sync-when-alone` of the nodes.
     pub syncs_alone: bool,
-    /// The nodes of an in-sync set that use a lease of 2 T and name none, as versions before 0.3.0 do.
-    pub old_nodes: Vec<usize>,
+    /// The nodes that the stream reaches so late that their master takes a long lease.
+    pub far_nodes: Vec<usize>,
     /// The nodes take turns at this many availability zones; 0 for none.
     pub zones: usize,
     /// `min-sync-zones` of the nodes.
@@ -203,7 +203,7 @@ impl Plan {
             insync: None,
             recovers: false,
             syncs_alone: false,
-            old_nodes: Vec::new(),
+            far_nodes: Vec::new(),
             zones: 0,
             min_zones: 1,
             line: None,
@@ -288,7 +288,7 @@ impl Plan {
                 plan.min_zones = 2;
             }
             if rng.random_ratio(1, 3) {
-                plan.old_nodes = (0..plan.nodes()).filter(|_| rng.random()).collect();
+                plan.far_nodes = (0..plan.nodes()).filter(|_| rng.random()).collect();
             }
             if matches!(scenario, Scenario::SickHosts | Scenario::BadDisks) {
                 // The rule on service holds as far as these settings allow.
@@ -298,7 +298,7 @@ impl Plan {
                 if rng.random() {
                     // Failovers are as quick as in the deployment of `init`, and a long lease outlasts two of them.
                     plan.down_on_refused_ms = plan.down_after_ms / 60;
-                    plan.old_nodes = (0..plan.nodes()).filter(|_| rng.random_ratio(1, 3)).collect();
+                    plan.far_nodes = (0..plan.nodes()).filter(|_| rng.random_ratio(1, 3)).collect();
                 }
             }
         } else if rng.random_ratio(1, 4) {
@@ -316,7 +316,7 @@ impl Plan {
             sentinels: vec![Kind::Redoubt; 6],
             quorum: 2,
             insync: self.insync.map(|settings| Settings { serving: site(0), ..settings }),
-            old_nodes: Vec::new(),
+            far_nodes: Vec::new(),
             zones: 0,
             min_zones: 1,
             line: Some(line),

@@ -126,6 +126,9 @@ impl World {
                 let of = (n % per_group != 0).then_some(group * per_group);
                 let mut node = Node::new(group, of, rng.random_range(0..=plan.lag), n as u64 + 1);
                 node.is_redis = plan.redis_nodes.contains(&n);
+                if plan.far_nodes.contains(&n) {
+                    node.lag = plan.down_after_ms.min(2000) * MS / 10;
+                }
                 node
             })
             .collect();

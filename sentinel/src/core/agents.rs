@@ -3,8 +3,6 @@
 //! An agent reports at each change, and four times a second. A host whose reports have ended counts as unable, and one
 //! that has never reported is unknown. Reports only steer the choice of a master (`stranded.rs`). They have no part in
 //! the proof that no two hosts answer, and are not stored.
-//!
-//! An older agent sends no reports. If one connects from the host of a report, that report is forgotten.
 
 use std::net::IpAddr;
 
@@ -12,7 +10,7 @@ use redoubt_history::{Event, STALL_MS};
 
 use super::model::{Addr, Master, Target};
 use super::timers::{Due, Ms};
-use super::{ClientId, Core, Level, Output};
+use super::{Core, Level, Output};
 
 /// The state of a host that answers for the addresses.
 const HOLDING: &str = "holding";
@@ -27,8 +25,6 @@ const LEAST_PATIENCE_MS: Ms = 2000;
 const GIVEN_UP_MS: Ms = 60_000;
 /// A host that has been able for this long, and for several probations, begins again with the shortest one.
 const PARDON_MS: Ms = 3_600_000;
-/// An agent that has not reported this long after it connected is an older one.
-const FIRST_REPORT_MS: Ms = 1000;
 
 /// An agent's report on its host.
 #[derive(Clone, Debug)]
@@ -45,21 +41,11 @@ pub(super) struct Report {
     pub is_routed: bool,
 }
 
-/// An agent's connection.
-#[derive(Debug)]
-pub(super) struct Agent {
-    source: IpAddr,
-    connected_at: Ms,
-    has_reported: bool,
-}
-
 /// The host of one node, by its agent's reports.
 #[derive(Debug)]
 pub struct Host {
     node: Addr,
     report: Report,
-    /// The address from which the agent connects, which need not be the node's.
-    source: Option<IpAddr>,
     heard_at: Ms,
     /// The time of the last report that the host holds the addresses, unless its node has been a replica since.
     held_at: Option<Ms>,
@@ -78,7 +64,6 @@ impl Host {
         Host {
             node,
             report,
-            source: None,
             heard_at: now,
             held_at: None,
             state_since: now,
@@ -244,26 +229,8 @@ impl Master {
 }
 
 impl Core {
-    /// Notes that a client has named itself as an agent.
-    pub(super) fn agent_connected(&mut self, client: ClientId, source: IpAddr, now: Ms) {
-        self.agents.entry(client).or_insert(Agent { source, connected_at: now, has_reported: false });
-        self.masters.iter_mut().filter(|master| !master.hosts.is_empty()).for_each(|master| master.due = now);
-    }
-
     /// Takes the report of the host that has the comma-separated `ips`. It is dropped if we know no node there.
-    pub(super) fn host_reported(
-        &mut self,
-        m: usize,
-        ips: &str,
-        port: u16,
-        report: Report,
-        client: ClientId,
-        now: Ms,
-    ) {
-        let mut source = None;
-        if let Some(agent) = self.agents.get_mut(&client) {
-            (agent.has_reported, source) = (true, Some(agent.source));
-        }
+    pub(super) fn host_reported(&mut self, m: usize, ips: &str, port: u16, report: Report, now: Ms) {
         let master = &mut self.masters[m];
         let Some((target, node)) = master.node_where(|addr| ips.split(',').any(|ip| addr.is(ip, port)))
         else {
@@ -283,13 +250,13 @@ impl Core {
         if has_turned || known.is_none() || !host.is_heard(now) {
             master.due = now;
         }
-        (host.report, host.source, host.heard_at) = (report, source, now);
+        (host.report, host.heard_at) = (report, now);
         if has_turned {
             self.announce_host(m, at, &target);
         }
     }
 
-    /// Lets reports expire, and forgets those whose node is forgotten or whose agent was replaced by an older one.
+    /// Lets reports expire, and forgets those whose node is forgotten.
     pub(super) fn expire_reports(&mut self, m: usize, now: Ms, due: &mut Due) {
         let Master { cfg, hosts, .. } = &mut self.masters[m];
         if cfg.vips.is_empty()
@@ -300,12 +267,7 @@ impl Core {
         for at in (0..self.masters[m].hosts.len()).rev() {
             let master = &mut self.masters[m];
             let (host, patience_ms) = (&master.hosts[at], master.patience_ms());
-            let is_replaced = self.agents.values().any(|agent| {
-                let is_successor = Some(agent.source) == host.source && agent.connected_at >= host.heard_at;
-                is_successor && !agent.has_reported && due.passed(now, agent.connected_at + FIRST_REPORT_MS)
-            });
-            let Some((target, _)) = master.node_where(|addr| addr.same(&host.node)).filter(|_| !is_replaced)
-            else {
+            let Some((target, _)) = master.node_where(|addr| addr.same(&host.node)) else {
                 master.hosts.remove(at);
                 continue;
             };

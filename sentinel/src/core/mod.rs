@@ -101,13 +101,6 @@ pub enum Input {
         /// The client that gets the reply.
         client: ClientId,
     },
-    /// A client has named itself as the agent of a virtual IP.
-    AgentConnected {
-        /// The agent's connection.
-        client: ClientId,
-        /// The address from which it connects.
-        source: std::net::IpAddr,
-    },
     /// A client's connection has ended.
     ClientGone {
         /// The client that gets the reply.
@@ -332,7 +325,6 @@ pub struct Core {
     unix_ahead_ms: u64,
     names: names::Names,
     vips_told: vip::Told,
-    agents: BTreeMap<ClientId, agents::Agent>,
     twins: twin::Twins,
     trust: trust::Trust,
     /// When we last logged a hello that names an unknown master.
@@ -370,7 +362,6 @@ impl Core {
             unix_ahead_ms: 0,
             names: names::Names::new(resolved),
             vips_told: vip::Told::default(),
-            agents: BTreeMap::new(),
             twins: twin::Twins::default(),
             trust: trust::Trust::new(seed),
             doubted_at: None,
@@ -410,10 +401,8 @@ impl Core {
             }
             Input::ClientGone { client } => {
                 self.trust.clients.remove(&client);
-                self.agents.remove(&client);
                 self.persist.forget_votes_for(client);
             }
-            Input::AgentConnected { client, source } => self.agent_connected(client, source, now),
             Input::Connected { conn, local_ip } => self.connected(conn, local_ip, now),
             Input::Disconnected { conn, reason } => self.disconnected(conn, &reason, now),
             Input::Refused { conn } => self.refused(conn, now),

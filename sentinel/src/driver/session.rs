@@ -108,22 +108,8 @@ impl Driver {
             }
             name => {
                 let then = self.connection_command(id, name, spec, &argv, now);
-                if spec.name == "setname" {
-                    self.note_agent(id, now);
-                }
                 self.then(id, then, now);
             }
-        }
-    }
-
-    /// Tells the state machine of a client that has the name and the right of a virtual IP's agent.
-    fn note_agent(&mut self, id: ClientId, now: Ms) {
-        if let Some(client) = self.clients.all.get(&id)
-            && client.name.starts_with(b"redoubt-vip-agent:")
-            && super::acl::may_run(&client.user, &[b"sentinel", b"vouch"])
-            && let Ok(from) = client.remote.addr.parse::<std::net::SocketAddr>()
-        {
-            self.core.handle(now, Input::AgentConnected { client: id, source: from.ip() });
         }
     }
 

@@ -5,9 +5,10 @@ use super::*;
 /// The bound for an outage: down-after plus 300 ms. It includes the time until a client next tries to write.
 const BOUND: Us = 1300 * MS;
 
-/// A pair whose first master has a lease that outlasts a failover.
-fn behind_long_lease() -> Plan {
-    Plan { old_nodes: vec![A], ..pair() }
+/// Slows the stream down until the first master's lease outlasts a failover.
+fn lengthen_lease(w: &mut World) {
+    w.nodes.iter_mut().for_each(|node| node.lag = 150 * MS);
+    w.run(8 * SECOND);
 }
 
 #[test]
@@ -94,9 +95,8 @@ fn a_member_is_eligible_however_long_its_link_was_down() {
 
 #[test]
 fn a_new_master_waits_until_the_old_ones_proof_has_run_out() {
-    let flaws = [Mistake::AnswersAtOnce, Mistake::AssumesShortLease]
-        .map(|mistake| (Flaw::Node(mistake), Rule::Fresh));
-    tell(behind_long_lease(), &flaws, |w| {
+    tell(pair(), &[(Flaw::Node(Mistake::AnswersAtOnce), Rule::Fresh)], |w| {
+        lengthen_lease(w);
         w.promise.only_reads = vec![A];
         cut(w, w.host_of_node(A), &[0, 1, 2]);
         (0..3).for_each(|s| drop(say(w, s, "SET m0 quorum 4")));
@@ -113,7 +113,8 @@ fn a_new_master_waits_until_the_old_ones_proof_has_run_out() {
 #[test]
 fn a_firewall_that_rejects_the_sentinels_does_not_shorten_the_new_masters_wait() {
     let flaws = [(Flaw::Sentinel(SentinelMistake::TrustsRefusals), Rule::Fresh)];
-    tell(Plan { down_on_refused_ms: 20, ..behind_long_lease() }, &flaws, |w| {
+    tell(Plan { down_on_refused_ms: 20, ..pair() }, &flaws, |w| {
+        lengthen_lease(w);
         w.promise.only_reads = vec![A];
         w.run(SECOND);
         // Node A's next heartbeat would hold its reads back, so the firewall closes right after a heartbeat.
@@ -198,8 +199,9 @@ fn a_leader_may_die_at_any_moment_of_a_handover() {
 
 #[test]
 fn the_second_of_two_quick_failovers_waits_for_the_first_masters_lease() {
-    let plan = Plan { old_nodes: vec![A], down_on_refused_ms: 20, ..plan(3, 2) };
+    let plan = Plan { down_on_refused_ms: 20, ..plan(3, 2) };
     tell(plan, &[(Flaw::Node(Mistake::HidesItsWait), Rule::Fresh)], |w| {
+        lengthen_lease(w);
         w.promise.only_reads = vec![A];
         w.run(100 * MS);
         let offset = w.offset(B);

@@ -106,8 +106,7 @@ pub(crate) struct Held {
     pub has_rebooted: bool,
     /// This node is the master of the note's record, no longer serves, and knows that no predecessor does.
     pub has_vacated: bool,
-    /// Versions before 0.3.0 do not send this.
-    pub extent: Option<Extent>,
+    pub extent: Extent,
 }
 
 /// How far a node's data go; the fields are those of a [`Holding`](redoubt_insync::Holding).
@@ -206,7 +205,7 @@ impl Held {
             awaits_restore: flags.split(',').any(|flag| flag == "restored"),
             has_rebooted: flags.split(',').any(|flag| flag == "rebooted"),
             has_vacated: flags.split(',').any(|flag| flag == "vacated"),
-            extent: flags.split(',').find_map(Extent::parse),
+            extent: flags.split(',').find_map(Extent::parse)?,
         })
     }
 }
@@ -296,8 +295,7 @@ impl fmt::Display for Note {
         let flags = flags.into_iter().filter(|(_, is_set)| *is_set).map(|(flag, _)| flag);
         let flags = flags.chain(self.probe.map(|probe| PROBES[probe as usize].1)).map(str::to_owned);
         let flags = flags.chain(self.silent_replicas.iter().map(|copy| format!("silent:{copy}")));
-        let flags =
-            list_text(flags.chain(held.and_then(|held| held.extent).map(|extent| extent.to_string())));
+        let flags = list_text(flags.chain(held.map(|held| held.extent.to_string())));
         let held = list_text(held.map(|held| format!("{}/{}", held.copy, held.sealed_in)));
         let verb = VERBS[self.verb as usize].1;
         write!(f, "{verb} {to} {shard} {step} {epoch} {seat:016x} {promised} {told} {flags} {held}")?;

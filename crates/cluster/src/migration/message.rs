@@ -13,9 +13,6 @@ use super::record::Shards;
 use super::{parse_ranges, ranges_text};
 use crate::id::NodeId;
 
-/// The error with which every version replies to a HANDOVER verb that it does not know.
-const SYNTAX_ERROR: &str = "ERR syntax error";
-
 const STANDBY: &str = "STANDBY";
 
 /// The kind of a request between the two nodes of a migration.
@@ -37,11 +34,11 @@ pub enum Verb {
     Outcome,
     /// Asks the source's shard whether its offer of the slots is still valid.
     Offer,
-    /// Asks whether the target accepts functions and [`Verb::Save`]. The first release knows neither, nor this verb.
+    /// Asks whether the target accepts functions and [`Verb::Save`]. Only release 0.5 asks.
     Hello,
     /// Tells the target that it has all keys, and asks whether they are on its disk yet.
     Save,
-    /// Asks whether the target accepts loaded scripts, which releases before 0.5 do not.
+    /// Asks whether the target accepts loaded scripts, as only release 0.5 does.
     Scripts,
 }
 
@@ -134,8 +131,6 @@ pub enum Answer {
     Cancelled,
     /// The node is not a Redoubt node, and does not know this protocol.
     Foreign,
-    /// The node is an older version, which does not know the verb.
-    UnknownVerb,
     /// The request failed, for the given reason. This says nothing about who owns the slots.
     Refused(String),
 }
@@ -149,7 +144,6 @@ impl Answer {
             Answer::NotTaken | Answer::Foreign => Ok("NOTTAKEN"),
             Answer::Open => Ok("OPEN"),
             Answer::Cancelled => Ok("CANCELLED"),
-            Answer::UnknownVerb => Err(SYNTAX_ERROR.into()),
             Answer::Refused(why) => Err(format!("ERR {why}")),
         }
     }
@@ -164,7 +158,6 @@ impl Answer {
                 known.into_iter().find(|answer| answer.line() == Ok(&word)).unwrap_or_else(|| refused(&word))
             }
             Err(text) if text.to_ascii_lowercase().starts_with("err unknown subcommand") => Answer::Foreign,
-            Err(text) if text == SYNTAX_ERROR => Answer::UnknownVerb,
             Err(text) if ["NOAUTH", "WRONGPASS", "NOPERM"].iter().any(|code| text.starts_with(code)) => {
                 refused(&format!("{text} (set masteruser and masterauth to a user with +cluster|handover)"))
             }

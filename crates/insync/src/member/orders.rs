@@ -81,8 +81,7 @@ impl Member {
         // The old master may be using an older record than the leader has seen, so its T may be the one that we know.
         let longest_ms = hush_ms.max(2 * self.terms.ack_timeout_ms);
         let assumed_ms = self.planted.is(Mistake::AssumesShortLease).then_some(50);
-        let heard_ms = self.heard_lease_ms.filter(|_| !self.uses_long_lease);
-        self.fed.1 + heard_ms.or(assumed_ms).unwrap_or(longest_ms)
+        self.fed.1 + self.heard_lease_ms.or(assumed_ms).unwrap_or(longest_ms)
     }
 
     fn begin_serving(&mut self, now: Ms, end: u64, hush_ms: Ms, settings: Settings) {
@@ -94,8 +93,7 @@ impl Member {
         if self.is_waiting() && !is_release || knows_nothing {
             self.adopt(settings);
         }
-        let mut master_state = MasterState::new(self.copy, now, end, waits_until, self.planted);
-        master_state.uses_long_lease = self.uses_long_lease;
+        let master_state = MasterState::new(self.copy, now, end, waits_until, self.planted);
         self.take_role(Role::Serving(Box::new(master_state)));
     }
 

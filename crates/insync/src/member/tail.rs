@@ -13,9 +13,7 @@ impl Member {
 
     /// Takes in what a master has said about the records, or what this node had noted before its restart.
     pub fn learn_lossless(&mut self, lossless: Lossless) {
-        if !self.uses_long_lease {
-            self.lossless = Some(lossless.after(self.lossless));
-        }
+        self.lossless = Some(lossless.after(self.lossless));
     }
 
     /// The records that this node can vouch for to a replica: it has all that was acknowledged before the last of them.

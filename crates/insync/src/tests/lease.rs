@@ -33,7 +33,7 @@ fn a_successor_waits_for_the_lease_that_its_last_master_named() {
 
 #[test]
 fn a_successor_waits_for_two_timeouts_unless_it_knows_the_lease() {
-    assert_eq!(wait_of(replica(&[(3, None)])), 2 * T, "a master of an older version");
+    assert_eq!(wait_of(replica(&[(3, None)])), 2 * T, "a heartbeat from an older file");
     assert_eq!(wait_of(replica(&[(2, Some(50))])), 2 * T, "a former master's heartbeat, out of the backlog");
     assert_eq!(wait_of(replica(&[(3, Some(u64::MAX))])), 2 * T, "no master names such a lease");
     let mut reconnected = replica(&[(3, Some(50))]);

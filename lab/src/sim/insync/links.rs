@@ -224,7 +224,7 @@ impl World {
     }
 
     fn attach(&mut self, n: usize, replica: (usize, u64), length: usize, last: Option<Entry>) {
-        let testifies = self.pops_in_doubt(replica.0) > 0 && !self.plan.old_nodes.contains(&n);
+        let testifies = self.pops_in_doubt(replica.0) > 0;
         let (address, store) = (self.node_ip(replica.0), &mut self.stores[n]);
         if (self.nodes[n].of.is_some() && !store.uplink.is_up)
             || self.nodes[n].guarded

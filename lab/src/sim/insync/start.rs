@@ -137,7 +137,7 @@ impl World {
         let length = self.length_on(n, disk, unsynced);
         let (left, length) = self.close_file(n, disk, length);
         let mistake = match self.plan.planted.get() {
-            Some(Flaw::Node(mistake)) if !self.plan.old_nodes.contains(&n) => Some(mistake),
+            Some(Flaw::Node(mistake)) => Some(mistake),
             _ => None,
         };
         let zone = match self.plan.line {
@@ -168,9 +168,6 @@ impl World {
         if disk == Disk::Backup {
             store.member.declare_restore();
             self.promise.is_waived = true;
-        }
-        if self.plan.old_nodes.contains(&n) {
-            store.member.use_long_lease();
         }
         mistake.into_iter().for_each(|mistake| store.member.plant(mistake));
         store.recalled = (copy != first).then_some(Recalled { start, random });

@@ -8,7 +8,6 @@ use std::time::{Duration, Instant};
 use redoubt_cluster::migration::{Answer, Input, Phase, Progress, Request, Verb};
 use redoubt_engine::Engine;
 use redoubt_engine::resharding::libraries::Purpose;
-use redoubt_wire::warning;
 
 use super::link::{Link, Sent};
 use super::{decide, growing_pause, migration_turn};
@@ -42,9 +41,6 @@ pub(super) struct Copier {
     courtesy: Courtesy,
     /// The number of handover attempts, and the time of the first.
     attempts: Option<(u32, Instant)>,
-    /// The target runs Redoubt's first release, which takes no functions and cannot be asked to save.
-    target_is_old: bool,
-    target_takes_scripts: bool,
     /// The commands that carried the function libraries and the scripts, and when they were sent: the last step of the copy.
     libraries: Option<(Vec<u8>, Instant)>,
 }
@@ -62,36 +58,15 @@ impl Copier {
             synced_bytes: 0,
             courtesy: Courtesy::PRESSED,
             attempts: None,
-            target_is_old: false,
-            target_takes_scripts: false,
             libraries: None,
         }
     }
 
-    /// The first step: learns what the target can do, and lets it refuse our function libraries before any key is sent.
+    /// The first step: lets the target refuse our function libraries before any key is sent.
     pub fn greet(&mut self, link: &mut Link) -> Sent {
-        match link.ask(&Request { verb: Verb::Hello, ..self.sync.clone() })? {
-            Answer::Ok => {
-                self.target_takes_scripts =
-                    match link.ask(&Request { verb: Verb::Scripts, ..self.sync.clone() })? {
-                        Answer::Ok => true,
-                        Answer::UnknownVerb => false,
-                        other => return Err(other),
-                    };
-                let libraries = self.shared.lock().engine.export_libraries(Purpose::Check);
-                self.send(link, &libraries)?;
-                link.drain()
-            }
-            Answer::UnknownVerb => {
-                warning!(
-                    "Slot migration {}: the target runs an older version. It gets no functions, and takes no snapshot before the handover.",
-                    self.sync.name
-                );
-                self.target_is_old = true;
-                Ok(())
-            }
-            other => Err(other),
-        }
+        let libraries = self.shared.lock().engine.export_libraries(Purpose::Check);
+        self.send(link, &libraries)?;
+        link.drain()
     }
 
     /// Sends the next keys and writes; when all keys are sent, tries to begin the handover.
@@ -131,7 +106,7 @@ impl Copier {
         let ((writes, batch), libraries) = {
             let engine = &mut shared.lock().engine;
             self.report(engine)?;
-            (engine.read_export(self.sync.name, usize::MAX), self.code_of(engine))
+            (engine.read_export(self.sync.name, usize::MAX), code_of(engine))
         };
         if self.libraries.take().is_some_and(|(sent, _)| sent != libraries) {
             self.send(link, &libraries)?;
@@ -148,9 +123,8 @@ impl Copier {
             return Ok(true);
         }
         match &self.libraries {
-            _ if self.target_is_old => {}
             None => {
-                let libraries = self.code_of(&self.shared.lock().engine);
+                let libraries = code_of(&self.shared.lock().engine);
                 self.send(link, &libraries)?;
                 self.libraries = Some((libraries, Instant::now()));
                 return Ok(false);
@@ -168,15 +142,6 @@ impl Copier {
             decide(engine, |all, host| all.handle(host, name, Input::Saved(Ok(()))))
         });
         Ok(true)
-    }
-
-    /// The commands that load the function libraries on the target, and the scripts if it takes them.
-    fn code_of(&self, engine: &Engine) -> Vec<u8> {
-        let mut commands = engine.export_libraries(Purpose::Load);
-        if self.target_takes_scripts {
-            commands.append(&mut engine.export_scripts());
-        }
-        commands
     }
 
     fn approach(&mut self, link: &mut Link) -> Sent {
@@ -260,4 +225,9 @@ impl Copier {
         (job.progress, job.heard) = (self.progress, now);
         Ok(())
     }
+}
+
+/// The commands that load the function libraries and the scripts on the target.
+fn code_of(engine: &Engine) -> Vec<u8> {
+    [engine.export_libraries(Purpose::Load), engine.export_scripts()].concat()
 }

@@ -104,7 +104,7 @@ impl Link {
 
     /// Sends a request, and waits for its answer.
     pub fn ask(&mut self, request: &Request) -> Sent<Answer> {
-        if !matches!(request.verb, Verb::Begin | Verb::Hello | Verb::Scripts | Verb::Save | Verb::Sync) {
+        if !matches!(request.verb, Verb::Begin | Verb::Save | Verb::Sync) {
             self.timeout = self.urgent_timeout;
         }
         let words = Request { bytes_sent: self.bytes_sent, ..request.clone() }.words();

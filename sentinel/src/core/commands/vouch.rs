@@ -62,7 +62,7 @@ impl Core {
             return refuse(call, "value is not an integer or out of range");
         };
         if let Some(report) = report {
-            self.host_reported(m, &host, port, report, call.client, call.now);
+            self.host_reported(m, &host, port, report, call.now);
             call.reply.ok();
             return Answer::Now;
         }

@@ -112,13 +112,6 @@ impl Core {
     ) {
         let Some(m) = self.index(id) else { return };
         self.note_answer(key, "INSYNC", value, now);
-        if value.error_text() == Some(b"ERR syntax error")
-            && let Some(peer) = self.masters[m].peers.values().find(|peer| peer.me.link == key)
-            && let Some(Ok(report)) = &peer.report
-        {
-            let seat = report.seat.clone();
-            return self.masters[m].insync.count_unknown_verb(step, seat);
-        }
         let (grants, report) = match value.as_slice() {
             Some([Value::Integer(grants), Value::Bulk(text)]) => {
                 (*grants == 1, Report::parse(&String::from_utf8_lossy(text)))

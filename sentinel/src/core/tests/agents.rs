@@ -3,12 +3,7 @@
 use redoubt_history::Event;
 
 use super::solo::{Solo, node};
-use crate::core::{ClientId, Input};
-
-/// Connects an agent from an address that is not its node's.
-fn connect(solo: &mut Solo, client: u64) {
-    solo.input(Input::AgentConnected { client: ClientId(client), source: [192, 0, 2, 1].into() });
-}
+use crate::core::ClientId;
 
 /// Sends a report on the host at `ip`, and returns whether it was accepted.
 fn report(solo: &mut Solo, client: u64, ip: &str, words: &[&str]) -> bool {
@@ -52,22 +47,6 @@ fn malformed_reports_and_those_on_unknown_nodes_leave_nothing() {
     }
     assert!(report(solo, 70, "192.0.2.1", &["ready", "eth0"]));
     assert!(solo.core.masters[0].hosts.is_empty());
-}
-
-#[test]
-fn only_an_agent_that_stays_without_a_report_makes_its_host_unknown() {
-    let solo = &mut Solo::new(2, 2, &[]);
-    connect(solo, 70);
-    report(solo, 70, &node(0), &["silent", "eth0"]);
-    connect(solo, 71);
-    report(solo, 71, &node(1), &["ready", "eth0"]);
-    connect(solo, 72);
-    solo.input(Input::ClientGone { client: ClientId(72) });
-    solo.run(1100);
-    assert_eq!(solo.field("vip-agent").unwrap(), "silent");
-    connect(solo, 73);
-    solo.run(1100);
-    assert_eq!(solo.field("vip-agent"), None);
 }
 
 #[test]

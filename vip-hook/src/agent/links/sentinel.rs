@@ -400,10 +400,7 @@ impl Task {
             Asked::Release if matches!(answers::vouch(reply), Vouch::Classic) => {
                 lock(&self.state).classic = Some(true);
             }
-            Asked::Report => {
-                let is_older = reply.error_text().is_some_and(|text| text.starts_with(b"ERR syntax"));
-                self.takes_reports &= !is_older && !matches!(answers::vouch(reply), Vouch::Classic);
-            }
+            Asked::Report => self.takes_reports &= !matches!(answers::vouch(reply), Vouch::Classic),
             Asked::Release | Asked::Name => {}
         }
         Ok(())

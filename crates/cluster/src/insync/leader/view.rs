@@ -52,12 +52,12 @@ impl Scene<'_> {
             awaits_restore: me.awaits_restore,
             has_rebooted: me.has_rebooted,
             has_vacated: self.has_vacated(me),
-            extent: Some(Extent {
+            extent: Extent {
                 known_epoch: me.terms.epoch,
                 data_epoch: me.data_epoch,
                 offset: self.data_offset,
                 serves_set: me.is_told(),
-            }),
+            },
         }
     }
 
@@ -103,17 +103,7 @@ impl Scene<'_> {
             return None;
         }
         let is_at_masters_place = base.master.addr == Some(node.id);
-        // Versions before 0.3.0 do not say how far their data go, so only the record can vouch for them.
-        let extent = match held.extent {
-            Some(extent) => extent,
-            None if base.has(held.copy) || is_loading => Extent {
-                known_epoch: base.epoch,
-                data_epoch: base.epoch,
-                offset: 0,
-                serves_set: node.is_master(),
-            },
-            None => return None,
-        };
+        let extent = held.extent;
         let holding = Holding {
             copy: held.copy,
             known_epoch: extent.known_epoch,

@@ -59,15 +59,14 @@ pub(super) const RESTARTS: Option<Bias> =
 pub(super) const LOST_SETS: Option<Bias> =
     bias(|plan, sets| plan.masters > 2 && has_spares(plan, sets), World::kill_set);
 pub(super) const SETS_GIVEN_UP: Option<Bias> = bias(
-    |plan, sets| plan.masters > 2 && has_spares(plan, sets) && sets.long_leases == 0.0,
+    |plan, sets| plan.masters > 2 && has_spares(plan, sets) && sets.slow_links == 0.0,
     |world, _| world.give_set_up(),
 );
-pub(super) const OLD_MASTERS_CUT_OFF: Option<Bias> =
-    bias(|_, sets| sets.long_leases > 0.0, World::fail_over_twice);
+pub(super) const LONG_LEASES: Option<Bias> = bias(|_, sets| sets.slow_links > 0.0, World::fail_over_twice);
 pub(super) const QUICK_FAILOVERS: Option<Bias> =
-    bias(|plan, sets| sets.long_leases > 0.0 && has_two_members(plan, sets), World::fail_over_twice);
+    bias(|plan, sets| sets.slow_links > 0.0 && has_two_members(plan, sets), World::fail_over_twice);
 pub(super) const RESTARTED_SUCCESSORS: Option<Bias> = bias(
-    |plan, sets| any(plan, sets) && sets.long_leases > 0.0 && sets.with_file == 1.0,
+    |plan, sets| any(plan, sets) && sets.slow_links > 0.0 && sets.with_file == 1.0,
     World::restart_successor,
 );
 pub(super) const CALM_IN_ONE_SHARD: Option<Bias> =

@@ -77,8 +77,8 @@ pub(crate) struct Sets {
     pub syncs_alone: bool,
     /// Replies wait only for their own key, as those of plain reads do. Otherwise they wait as those of scripts do.
     pub has_plain_reads: bool,
-    /// The share of starts after which a node uses and heeds only the long lease, as versions before 0.3.0 do.
-    pub long_leases: f64,
+    /// The share of starts after which the stream reaches a node so late that its master takes a long lease.
+    pub slow_links: f64,
     /// The share of faults that may take the memory of a set's last member.
     pub reckless: f64,
     /// A fault that the run favours, and its share of all faults.
@@ -166,7 +166,7 @@ impl Plan {
                 recovers: !toggles && rng.random_bool(0.7),
                 syncs_alone: seed % 2 == 1,
                 has_plain_reads: seed.is_multiple_of(4),
-                long_leases: [0.0, 0.0, 0.5][rng.random_range(0..3)],
+                slow_links: [0.0, 0.0, 0.5][rng.random_range(0..3)],
                 reckless: 0.1,
                 bias: None,
                 mistake: None,

@@ -28,7 +28,7 @@ impl Plan {
         let with_site = |sets: Sets| Sets {
             settings: Settings { target: sets.settings.target.max(1), serving: site(0), ..sets.settings },
             toggles: false,
-            long_leases: 0.0,
+            slow_links: 0.0,
             ..sets
         };
         let masters = self.masters.min(3);

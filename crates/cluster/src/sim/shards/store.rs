@@ -181,10 +181,10 @@ impl World {
     pub(in crate::sim) fn start_engine(&mut self, host: usize) {
         let Some(is_master) = self.bus(host).map(|bus| bus.master_id().is_none()) else { return };
         let (fresh, sets) = (self.fresh_copy(), self.sets());
-        let is_old = self.rng.random_bool(sets.long_leases);
+        let is_far = self.rng.random_bool(sets.slow_links);
         let store = &mut self.shards.stores[host];
         *store = Store::started(std::mem::take(&mut store.files), store.is_durable, store.has_file);
-        let start = store.conclude_start(if is_old { None } else { sets.mistake });
+        let start = store.conclude_start(sets.mistake);
         let copy = start.origin.copy(fresh).unwrap_or(fresh);
         store.files.file_of = store.files.file_of.filter(|_| start.origin != Origin::New).map(|_| copy);
         self.shards.returned_files.extend(matches!(start.origin, Origin::FileOf(_)).then_some(copy));
@@ -192,9 +192,10 @@ impl World {
         store.member = Member::new(self.now, copy, is_master, store.files.directives, store.files.terms);
         store.member.set_data_epoch(store.dataset.beat.terms.epoch);
         store.member.set_zone(&self.plan.zone(host), 1);
-        if is_old {
-            store.member.use_long_lease();
-        } else if let Some(mistake) = sets.mistake {
+        if is_far {
+            store.uplink.lag_ms = self.plan.node_timeout_ms / 16;
+        }
+        if let Some(mistake) = sets.mistake {
             store.member.plant(mistake);
         }
         store.member.start_as(&start, fresh);

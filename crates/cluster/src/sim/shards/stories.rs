@@ -18,7 +18,7 @@ pub(super) fn plan(masters: usize, replicas: usize) -> Plan {
         recovers: false,
         syncs_alone: false,
         has_plain_reads: false,
-        long_leases: 0.0,
+        slow_links: 0.0,
         reckless: 1.0,
         bias: None,
         mistake: None,
@@ -77,13 +77,13 @@ fn after_the_death_of_any_one_node_writes_go_on_within_the_node_timeout_and_300_
 }
 
 #[test]
-fn behind_a_master_that_names_no_lease_refusals_shorten_the_outage_to_twice_t_and_no_further() {
-    let plan = Plan { node_timeout_ms: 15_000, down_on_refused_ms: 50, ..plan(1, 2) };
-    let mut world = World::new(1, plan, None);
-    world.shards.stores[0].member.use_long_lease();
-    world.become_whole();
+fn behind_a_master_with_the_longest_lease_refusals_shorten_the_outage_to_twice_t_and_no_further() {
+    let mut world =
+        World::with_whole_sets(1, Plan { node_timeout_ms: 15_000, down_on_refused_ms: 50, ..plan(1, 2) });
+    world.shards.stores.iter_mut().for_each(|store| store.uplink.lag_ms = 200);
+    world.run_until(world.now + 10_000, |_| false);
     world.kill(0, true);
-    assert!(world.outage(2100).is_some_and(|ms| ms > 1800));
+    assert!(world.outage(2400).is_some_and(|ms| ms > 1500));
 }
 
 #[test]

@@ -112,14 +112,8 @@ impl Leader {
             (Phase::Yield, Some((old, copy))) => {
                 (old, Order { epoch: record.epoch, copy, step: Step::Yield })
             }
-            (Phase::Ask, _) => {
-                let knows_word = seen.is_some_and(|seen| seen.status.takes_lossless_ask);
-                (plan.node, record.ask(if knows_word { draft.lossless_since } else { None }))
-            }
-            (Phase::Tell, _) => {
-                let knows_word = seen.is_some_and(|seen| seen.status.lossless_since.is_some());
-                (plan.node, record.tell(draft.hush_ms, if knows_word { draft.lossless_since } else { None }))
-            }
+            (Phase::Ask, _) => (plan.node, record.ask(draft.lossless_since)),
+            (Phase::Tell, _) => (plan.node, record.tell(draft.hush_ms, draft.lossless_since)),
             _ => return self.begin_write(scene, draft),
         };
         scene.link(node).ok_or("the node is forgotten")?;

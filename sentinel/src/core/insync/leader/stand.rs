@@ -340,12 +340,6 @@ impl Leader {
         }
     }
 
-    /// Counts the answer of a Sentinel before 0.3.0 that does not know the verb. It never objects to a drop.
-    pub fn count_unknown_verb(&mut self, number: u64, seat: Seat) {
-        let consults = self.change.as_ref().is_some_and(|change| change.phase == Phase::Consult);
-        self.count_answer(number, consults.then_some(seat));
-    }
-
     /// Ends our change of the record, whatever its outcome, and releases the voters.
     pub fn end_change(&mut self) {
         self.actions.extend(self.paused_link().map(Action::Unpause));
