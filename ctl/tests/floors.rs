@@ -11,11 +11,11 @@ use floors::Floors;
 
 /// The sources of each crate, and its floors from the lowest.
 const FLOORS: [(&str, &str); 2] = [
-    ("../crates/admin/src", "link < deployment < transfer < cluster"),
+    ("../crates/admin/src", "link < deployment < transfer"),
     (
         "src",
-        "ctl < folder transfer < verbs::monitoring verbs::backups verbs::migrating verbs::cert < verbs::maintenance \
-         < verbs::hosts < verbs::recover < console kubernetes < cli",
+        "ctl < folder transfer < verbs::monitoring verbs::backups verbs::migrating verbs::cert verbs::cluster \
+         < verbs::maintenance < verbs::hosts < verbs::recover < console kubernetes < cli",
     ),
 ];
 

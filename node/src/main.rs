@@ -12,6 +12,6 @@ fn main() -> ExitCode {
     let _ = redoubt_wire::directives::hide_in_process_list();
     let words = || args.iter().cloned();
     redoubt_node::check::run(words())
-        .or_else(|| redoubt_admin::cluster::run(words()))
+        .or_else(|| redoubt_node::process::tool::hand_over(&args))
         .unwrap_or_else(|| redoubt_node::process::start::main(words().skip(1)))
 }

@@ -46,8 +46,8 @@ fn node() -> Command {
 }
 
 fn cluster() -> Command {
-    program("cluster", "Make, check, fix and reshape a cluster, as redis-cli --cluster does").arg(
-        Arg::new("verb").value_name("COMMAND").help("A subcommand; redoubt-node cluster --help lists them"),
+    program("cluster", "Run redoubtctl cluster, which makes, checks, fixes and reshapes a cluster").arg(
+        Arg::new("verb").value_name("COMMAND").help("A subcommand; redoubtctl cluster --help lists them"),
     )
 }
 

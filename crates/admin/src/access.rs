@@ -17,7 +17,7 @@ const SYSTEM_FILE: &str = "/etc/redoubt/redoubtctl.conf";
 /// The limit for a password, and for a file that holds one.
 pub const LONGEST_SECRET_BYTES: u64 = 4096;
 const DEFAULT_PORT: u16 = 6379;
-pub(crate) const NO_ADDRESS: &str = "No member is named. Pass ADDRESS, such as 10.0.0.1:6379, or --config with the folder \
+pub const NO_ADDRESS: &str = "No member is named. Pass ADDRESS, such as 10.0.0.1:6379, or --config with the folder \
                                      of `init`, or write `address HOST:PORT` into /etc/redoubt/redoubtctl.conf.";
 const DIRECTIVES: [&str; 15] = [
     "address",
@@ -62,7 +62,7 @@ impl Access {
     }
 
     /// These settings, overridden by the environment and by the command line with its ADDRESS.
-    pub(crate) fn with_options(mut self, options: &Options, address: Option<&str>) -> Result<Access> {
+    pub fn with_options(mut self, options: &Options, address: Option<&str>) -> Result<Access> {
         self.login.password = options.pass.clone().or(self.login.password);
         if let Some(address) = address {
             self.aim_at(address)?;

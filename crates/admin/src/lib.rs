@@ -1,11 +1,10 @@
 //! Inspects a deployment and changes it from outside, as a blocking client of its members.
 //!
 //! Its folders are the lower floors of `redoubtctl`, and each uses only those before it: [`link`] talks to one member,
-//! [`deployment`] surveys and judges all, [`transfer`] reads and sends data, and [`cluster`] has the verbs that the node
-//! offers too. The files beside them serve all floors, which reach members and the user through [`Admin`].
+//! [`deployment`] surveys and judges all, and [`transfer`] reads and sends data. The files beside them serve all floors,
+//! which reach members and the user through [`Admin`].
 
 pub mod access;
-pub mod cluster;
 pub mod deployment;
 mod error;
 pub mod interrupt;

@@ -3,8 +3,9 @@
 use std::ffi::OsString;
 
 use clap::{Arg, Command, CommandFactory, FromArgMatches, Parser, Subcommand};
-use redoubt_admin::cluster;
 use redoubt_admin::options::{Options, Target, refuse_host_after_h};
+
+use crate::verbs::cluster;
 
 /// Sets up, checks and changes a deployment of Redoubt, under Sentinels or as a cluster.
 #[derive(Debug, Parser)]
@@ -99,6 +100,43 @@ pub enum Verb {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn read_cluster(line: &str) -> Result<String, String> {
+        let words = Vec::from_iter(format!("redoubtctl cluster {line}").split(' ').map(OsString::from));
+        Cli::read(&cluster::flag_each_weight(&words))
+            .map(|cli| format!("{cli:?}"))
+            .map_err(|why| why.to_string())
+    }
+
+    #[test]
+    fn the_spellings_of_redis_cli_and_redis_trib_mean_the_same() {
+        for (cli, trib) in [
+            ("create a:1 b:2 --cluster-replicas 1", "create --replicas 1 a:1 b:2"),
+            (
+                "add-node a:1 b:2 --cluster-slave --cluster-master-id f",
+                "add-node --slave --master-id f a:1 b:2",
+            ),
+            ("reshard a:1 --cluster-from e,f --cluster-yes", "reshard --from e,f --yes a:1"),
+            (
+                "rebalance --cluster-weight e=1 f=0 a:1 --dry-run",
+                "rebalance --weight e=1 --weight f=0 --simulate a:1",
+            ),
+            ("call a:1 lrange k 0 -1 --cluster-only-masters", "call --only-masters a:1 lrange k 0 -1"),
+        ] {
+            assert_eq!(read_cluster(cli).unwrap(), read_cluster(trib).unwrap());
+        }
+    }
+
+    #[test]
+    fn bad_values_of_a_clusters_verbs_are_named() {
+        for (line, named) in [
+            ("create a", "HOST:PORT"),
+            ("check -h db1", "takes no host"),
+            ("rebalance a:1 --weight e=nan", "'nan' is not a number"),
+        ] {
+            assert!(read_cluster(line).unwrap_err().contains(named));
+        }
+    }
 
     #[test]
     fn an_option_may_stand_between_the_address_and_the_next_argument() {

@@ -8,8 +8,7 @@ use std::ffi::OsString;
 use std::process::ExitCode;
 
 use args::{Cli, Verb};
-use redoubt_admin::access::Access;
-use redoubt_admin::{Result, cluster, options};
+use redoubt_admin::{Result, options};
 
 use crate::ctl::Ctl;
 use crate::verbs::backups::{archive, backup, restore};
@@ -18,7 +17,7 @@ use crate::verbs::maintenance::settings::{config, password, user};
 use crate::verbs::maintenance::{drain, pause, restart, switch_site, switchover};
 use crate::verbs::migrating::{moving, verify};
 use crate::verbs::monitoring::{can_stop, history, status};
-use crate::verbs::{cert, recover};
+use crate::verbs::{cert, cluster, recover};
 use crate::{console, kubernetes};
 
 /// Runs the verb that the command line names.
@@ -41,7 +40,7 @@ pub fn run() -> ExitCode {
     let Cli { verb, options } = Cli::read(&words).unwrap_or_else(|error| options::exit_with(&error));
     redoubt_net::open_files::raise_to(redoubt_admin::OPEN_FILES);
     if let Verb::Cluster(verb) = verb {
-        return cluster::run_verb(verb, options, Access::load);
+        return cluster::run(verb, options);
     }
     let mut ctl = Ctl::new(options);
     let result = carry_out(&mut ctl, verb);

@@ -33,14 +33,14 @@ impl Folder {
                 super::texts::of_host(&self.blueprint, host, false),
                 self.hosts.entry(host.name.clone()).or_default(),
             );
-            // After the way back, the folder may have newer certificates, and has the directives that had to go.
+            // If somebody has exported the members' state, the folder may have newer certificates.
             let was_declared = files::are_declared(own);
             let is_kept = |name: &str| name.starts_with("tls/") || name == files::REVISION;
             for (name, text) in running.iter().filter(|(name, _)| !(was_declared && is_kept(name))) {
                 let base = if was_declared { own.get(name) } else { fresh.get(name) };
                 let adopted = match base {
                     Some(base) if files::is_server(name) && has_state(name, text) => {
-                        declared(name, base, text, was_declared)
+                        declared(name, base, text)
                     }
                     Some(base) if name == CTL && was_declared => base.clone(),
                     _ => text.clone(),
@@ -72,14 +72,13 @@ fn has_state(name: &str, text: &str) -> bool {
 }
 
 /// The text `base` with the settings of a classic file.
-fn declared(name: &str, base: &str, classic: &str, keeps_newer: bool) -> String {
+fn declared(name: &str, base: &str, classic: &str) -> String {
     let (mut file, classic) = (Settings::parse(name, base), Settings::parse(name, classic));
     // A master's `monitor` line has to stand before its other lines.
     let mut keys = Vec::from_iter(file.differences(&classic));
     keys.sort_by_key(|key| !key.is_monitor());
     for key in &keys {
-        let has_had_to_go = keeps_newer && key.is_since_0_3() && !classic.has(key);
-        if !key.is_state() && !has_had_to_go {
+        if !key.is_state() {
             file.copy(key, &classic);
         }
     }

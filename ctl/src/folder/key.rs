@@ -4,7 +4,6 @@
 //! kind of setting that is. So the folder's keys are the ones that members report.
 
 use std::fmt;
-use std::sync::LazyLock;
 
 use redoubt_engine::config;
 use redoubt_sentinel::core::options;
@@ -14,15 +13,6 @@ use redoubt_wire::quoting::quote;
 const BUFFER_LIMIT: &str = "client-output-buffer-limit";
 /// The directives in which a node's classic file has its state.
 const STATE_OF_A_NODE: [&str; 3] = [declared::DIRECTIVE, "replicaof", "cluster-failover-paused-until"];
-
-/// The names that have to leave the files of nodes, Sentinels and `redoubtctl` before release 0.2 can read them.
-pub static SINCE_0_3: LazyLock<Vec<&str>> = LazyLock::new(|| {
-    // The export of a member's state takes `config-read-only` out.
-    let of_nodes = config::rows().filter(|row| row.is_since_0_3() && row.name != declared::DIRECTIVE);
-    let of_sentinels = options::ROWS.iter().filter(|row| row.rules.has(options::Rules::SINCE_0_3));
-    let of_sentinels = of_sentinels.map(|row| &*format!("sentinel {}", row.name).leak());
-    of_nodes.map(|row| row.name).chain(of_sentinels).chain(["expected-peer-name"]).collect()
-});
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Key {
@@ -75,26 +65,6 @@ impl Key {
 
     pub fn is_monitor(&self) -> bool {
         self.name == "sentinel monitor"
-    }
-
-    pub fn is_since_0_3(&self) -> bool {
-        SINCE_0_3.contains(&&*self.name)
-    }
-
-    pub fn is_since_0_4(&self) -> bool {
-        self.has_row(options::Rules::SINCE_0_4, config::Row::is_since_0_4)
-    }
-
-    pub fn is_since_0_5(&self) -> bool {
-        self.has_row(options::Rules::SINCE_0_5, config::Row::is_since_0_5)
-    }
-
-    /// Whether this is a Sentinel's option with a rule, or a node's directive that meets a condition.
-    fn has_row(&self, rule: options::Rules, holds: fn(&config::Row) -> bool) -> bool {
-        match self.name.strip_prefix("sentinel ") {
-            Some(option) => options::row(option).is_some_and(|row| row.rules.has(rule)),
-            None => config::row(self.name.as_bytes()).is_some_and(holds),
-        }
     }
 }
 

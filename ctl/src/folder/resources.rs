@@ -6,17 +6,11 @@ use super::{Folder, Result, texts};
 
 /// The settings that follow from a host's memory.
 const SIZES: [&str; 3] = ["maxmemory", "repl-backlog-size", "client-output-buffer-limit replica"];
-const LUA_LIMIT: &str = "lua-memory-limit";
-
-/// The limit for Lua that `init` derived from `maxmemory` up to release 0.4.
-pub fn former_lua_limit(maxmemory: u64) -> String {
-    format!("{}mb", ((maxmemory / 16) >> 20).clamp(16, 1024))
-}
 
 impl Folder {
     /// Gives each node this `maxmemory`, and the sizes that follow from it.
     pub fn set_maxmemory(&mut self, bytes: u64) {
-        let derived_limit = self.blueprint.maxmemory.replace(bytes).map(former_lua_limit);
+        self.blueprint.maxmemory = Some(bytes);
         for host in &self.blueprint.hosts {
             let (fresh, own) = (
                 texts::of_host(&self.blueprint, host, false),
@@ -26,9 +20,6 @@ impl Folder {
                 let model = files::settings(&fresh, &name);
                 files::edit(own, &name, |file| {
                     SIZES.map(Key::from).iter().for_each(|key| file.copy(key, &model));
-                    if file.value(LUA_LIMIT) == derived_limit {
-                        file.update(LUA_LIMIT, &former_lua_limit(bytes));
-                    }
                 });
             }
         }

@@ -6,7 +6,6 @@
 use std::time::{Duration, Instant};
 
 use nix::sys::signal::{Signal, raise};
-use redoubt_admin::cluster::Verb;
 use redoubt_admin::deployment::{Deployment, Node};
 use redoubt_admin::options::Options;
 use redoubt_admin::pauses::Pauses;
@@ -19,6 +18,7 @@ use super::layout::{Layout, set_of};
 use super::rollout::{self, Pod, State};
 use super::room::{self, Memory};
 use super::{Log, cache, enter, files, founding, idle, shards, volumes};
+use crate::verbs::cluster::Verb;
 use crate::verbs::hosts::{membership, remove};
 use crate::verbs::maintenance::switchover;
 
@@ -205,7 +205,7 @@ fn pass<'a>(options: &Options, layout: &Layout, api: &Api, pods: &'a [Pod]) -> R
         return Err(error!("{it}"));
     }
     if layout.shards.is_some() {
-        ctl.cluster_verb(Verb::share_slots(&deployment.master_of(0).member.address))?;
+        Verb::share_slots(&deployment.master_of(0).member.address).run(&ctl)?;
         if let Some(node) = cache::better_master(&deployment) {
             switchover::to(&mut ctl, node)?;
             return Err("Spreading the masters over the zones.".into());

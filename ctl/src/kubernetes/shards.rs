@@ -4,7 +4,6 @@
 
 use std::time::Duration;
 
-use redoubt_admin::cluster::Verb;
 use redoubt_admin::link::nodes::{NodeLine, lines};
 use redoubt_admin::link::{Address, Link, text};
 use redoubt_admin::{Result, error};
@@ -14,6 +13,7 @@ use super::companion::Companion;
 use super::layout::{Layout, Release, set_of};
 use super::{Log, cache, enter};
 use crate::ctl::Ctl;
+use crate::verbs::cluster::Verb;
 
 /// The interval at which a companion looks whether its node is still the same.
 pub const INTERVAL: Duration = Duration::from_secs(2);
@@ -99,7 +99,7 @@ pub fn join(ctl: &mut Ctl, layout: &Layout) -> Result {
     let Some(entry) = nodes.iter().find(|node| knows_all_slots(node) && !node.is_alone()) else {
         // This goes on with an interrupted creation, and refuses nodes that have keys or know others.
         let addresses = nodes.into_iter().map(|node| node.address).collect();
-        return ctl.cluster_verb(Verb::create_in_order(addresses, layout.replicas - 1));
+        return Verb::create_in_order(addresses, layout.replicas - 1).run(ctl);
     };
     let entry = entry.address.clone();
     for at in 0..nodes.len() {
@@ -119,7 +119,7 @@ pub fn join(ctl: &mut Ctl, layout: &Layout) -> Result {
             None if nodes.iter().any(|other| set_of(&other.pod) == set_of(&node.pod) && is_begun(other)) => {
                 return Err(error!("The shard of {} has no master. See `redoubtctl status`.", node.pod));
             }
-            None => ctl.cluster_verb(Verb::add_node(&node.address, &entry, None))?,
+            None => Verb::add_node(&node.address, &entry, None).run(ctl)?,
         }
         nodes = open_all(ctl)?;
     }
@@ -140,12 +140,12 @@ pub fn shrink(ctl: &Ctl, layout: &Layout) -> Result {
     let owners =
         Vec::from_iter(leaving.iter().filter(|line| !line.slots.is_empty()).map(|line| line.id.to_string()));
     if !owners.is_empty() {
-        ctl.cluster_verb(Verb::vacate(entry, owners))?;
+        Verb::vacate(entry, owners).run(ctl)?;
     }
     // Replicas go first, or they would be given another master.
     leaving.sort_by_key(|line| line.master.is_none());
     for line in leaving {
-        ctl.cluster_verb(Verb::del_node(entry, line.id.as_str()))?;
+        Verb::del_node(entry, line.id.as_str()).run(ctl)?;
     }
     Ok(())
 }
@@ -188,6 +188,6 @@ fn rejoin(companion: &Companion<'_>) -> Result<bool> {
     if !own.has_role() {
         own.follow(&ctl, master)?;
     }
-    ctl.alone("cluster del-node")?.cluster_verb(Verb::del_node(&master.address, former.id.as_str()))?;
+    Verb::del_node(&master.address, former.id.as_str()).run(ctl.alone("cluster del-node")?)?;
     Ok(false)
 }

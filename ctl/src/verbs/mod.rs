@@ -2,6 +2,7 @@
 
 pub mod backups;
 pub mod cert;
+pub mod cluster;
 pub mod hosts;
 pub mod maintenance;
 pub mod migrating;

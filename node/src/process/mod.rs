@@ -9,4 +9,5 @@ pub mod history;
 mod script_host;
 pub mod shutdown;
 pub mod start;
+pub mod tool;
 pub mod watchdog;

@@ -37,11 +37,9 @@ pub const HAS_PART_OF_A_RESTORE: &str =
 pub const RESTORE_FLUSH: [&[u8]; 2] = [b"FlushALL", b"ASYNC"];
 /// The options of a restore that name a moment of an archive, and those that choose keys.
 const MOMENTS: [&str; 2] = ["--to=", "--before="];
-const CHOICES: [&str; 3] = ["--match=", "--except=", "--db="];
-/// The choices that earlier releases leave out of a mark. They would advise a restore of all keys instead.
-const NEWER_CHOICES: [&str; 3] = ["--slots=", "--touched", "--deleted-until="];
-/// The word that goes with those in a mark. Earlier releases keep it, and their restore then refuses to run.
-const NO_KEYS: &str = "--except=*";
+const CHOICES: [&str; 6] = ["--match=", "--except=", "--db=", "--slots=", "--touched", "--deleted-until="];
+/// A word that chooses nothing in the marks that release 0.5 has stored.
+const FILLER: &str = "--except=*";
 /// The longest wait for a mark. A master that holds replies back has findings of its own.
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// The most characters of a mark that are used. Any client could have written it.
@@ -90,13 +88,13 @@ impl Restore {
             "--cluster-merge-stray-keys",
             "--shift-expiry",
         ];
-        let with_values = [&["--database="][..], &MOMENTS, &CHOICES, &NEWER_CHOICES].concat();
+        let with_values = [&["--database="][..], &MOMENTS, &CHOICES].concat();
         let mut words = mark.split('\0').map(String::from);
         let source = words.next().unwrap_or_default();
         Restore {
             source,
             options: words
-                .filter(|word| word != NO_KEYS)
+                .filter(|word| word != FILLER)
                 .filter(|word| {
                     known.contains(&word.as_str()) || with_values.iter().any(|it| word.starts_with(it))
                 })
@@ -107,18 +105,13 @@ impl Restore {
     /// The value of the mark.
     pub fn mark(&self) -> String {
         let mut words = vec![self.source.as_str()];
-        if self.has_any(&NEWER_CHOICES) {
-            words.push(NO_KEYS);
-        }
         words.extend(self.options.iter().map(String::as_str));
         words.join("\0")
     }
 
     /// Whether the restore begins by deleting all keys. The others only add or replace some.
     pub fn empties(&self) -> bool {
-        !self.has_any(&["--merge", Restore::OF_CLUSTER])
-            && !self.has_any(&CHOICES)
-            && !self.has_any(&NEWER_CHOICES)
+        !self.has_any(&["--merge", Restore::OF_CLUSTER]) && !self.has_any(&CHOICES)
     }
 
     /// Whether the source is an archive's file of settings.
@@ -137,7 +130,7 @@ impl Restore {
     /// The options that choose the keys. Positions are among them if the keys are those of the commands there.
     fn choice(&self) -> BTreeSet<&String> {
         let moments = if self.has_any(&["--touched", "--deleted-until="]) { &MOMENTS[..] } else { &[] };
-        self.with_any(&[&CHOICES[..], &NEWER_CHOICES, moments].concat()).collect()
+        self.with_any(&[&CHOICES[..], moments].concat()).collect()
     }
 
     fn has_any(&self, options: &[&str]) -> bool {
@@ -263,7 +256,7 @@ pub fn is_of_restore(key: &[u8]) -> bool {
 }
 
 /// The sentence for marks that could not be read.
-pub(crate) fn not_read(why: &Error) -> String {
+pub fn not_read(why: &Error) -> String {
     format!("Whether a restore or a move is unfinished was not checked. {why}")
 }
 
@@ -295,11 +288,11 @@ mod tests {
     }
 
     #[test]
-    fn a_choice_that_earlier_releases_lack_chooses_no_key_for_them() {
-        for (choice, is_newer) in [("--db=1", false), ("--touched", true), ("--slots=0-5", true)] {
+    fn a_mark_keeps_its_choice_also_as_release_0_5_has_stored_it() {
+        for choice in ["--db=1", "--touched", "--slots=0-5"] {
             let restore =
                 Restore { source: "/a".into(), options: vec!["--before=a:1".into(), choice.into()] };
-            assert_eq!(restore.mark().contains("\0--except=*\0"), is_newer);
+            assert_eq!(Restore::parse(&format!("/a\0--except=*\0--before=a:1\0{choice}")), restore);
             assert_eq!(Restore::parse(&restore.mark()), restore);
             assert!(!restore.empties());
         }

@@ -3,7 +3,7 @@
 //!
 //! A note lies outside of the data, in the history of each node that was told. So it outlasts
 //! restarts and failovers, and gets into no backup. A node that was down has an older note, so the newest one counts.
-//! Redis, Valkey and releases before 0.3 keep none.
+//! Redis and Valkey keep none.
 
 use redoubt_history::Event;
 
@@ -50,7 +50,7 @@ impl Admin {
     pub fn note_backup(&self, deployment: &Deployment, max_age_secs: Option<u32>) {
         let limit = max_age_secs.or_else(|| deployment.last_backup()?.max_age_secs).unwrap_or(0);
         if !self.note(deployment.nodes.iter(), &Event::Backup { max_age_secs: limit }) && limit > 0 {
-            self.out.say("[WARNING] No node has noted the backup, so `status` cannot watch its age. That takes Redoubt 0.3.");
+            self.out.say("[WARNING] No node has noted the backup, so `status` cannot watch its age. Redis and Valkey keep no such note.");
         }
     }
 

@@ -10,7 +10,7 @@ use crate::link::info::Info;
 impl Deployment {
     /// A healthy cluster with default settings. Each shard is given as the hosts of its nodes, its master's first. With
     /// `has_voters`, each shard has an in-sync set whose voters outlast any one host.
-    pub(crate) fn planned(hosts: &[Vec<&str>], has_voters: bool) -> Deployment {
+    pub fn planned(hosts: &[Vec<&str>], has_voters: bool) -> Deployment {
         let (mut nodes, mut shards) = (Vec::new(), Vec::new());
         for (shard, hosts) in hosts.iter().enumerate() {
             shards.push(Shard { master: nodes.len(), slots: SlotSet::full() });

@@ -169,7 +169,7 @@ fn introduction(link: &Link, name: Option<&str>) -> Result<Introduction> {
 }
 
 /// Surveys the node of a cluster over a link that is open, on which it has just given `me` and `view`.
-pub(crate) fn linked_node(link: &Link, me: &NodeLine, view: &View) -> Result<Node> {
+pub fn linked_node(link: &Link, me: &NodeLine, view: &View) -> Result<Node> {
     let member = member(link, true)?;
     let cluster = Some(own_view(link, me.clone(), view, &member.info)?);
     Ok(Node { member, shard: 0, id: Some(me.id), config: config(link)?, cluster })
@@ -180,7 +180,7 @@ fn config(link: &Link) -> Result<Option<Fields>> {
     Ok(reply.error_text().is_none().then(|| fields(&reply)))
 }
 
-pub(crate) fn absent_node(address: &Address, id: Option<NodeId>, why: Error) -> Node {
+pub fn absent_node(address: &Address, id: Option<NodeId>, why: Error) -> Node {
     Node { member: absent(address, why), shard: 0, id, config: None, cluster: None }
 }
 

@@ -93,7 +93,7 @@ fn successors(nodes: &BTreeMap<NodeId, Node>) -> BTreeMap<NodeId, NodeId> {
 }
 
 /// A node that answers is believed about its role and slots. For the others `view` counts.
-pub(crate) fn group(nodes: BTreeMap<NodeId, Node>, view: &View) -> Deployment {
+pub fn group(nodes: BTreeMap<NodeId, Node>, view: &View) -> Deployment {
     let successors = successors(&nodes);
     let follows = |id: &NodeId| {
         let named = nodes[id].cluster.as_ref().map_or(view[id].master, |own| own.me.master);

@@ -5,17 +5,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Deployment, Member, Node, Sentinel, Site, field};
-use crate::link::info::release;
 
 impl Member {
     /// The member's site. It has none if it names no zone, or does not answer.
     pub fn site(&self) -> Site {
         Site::of_zone(self.zone())
-    }
-
-    /// Whether the member's program can read a record that names a serving site.
-    pub fn knows_sites(&self) -> bool {
-        release(&self.info.redoubt_version) >= Some((0, 5))
     }
 }
 

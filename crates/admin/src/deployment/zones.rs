@@ -6,7 +6,7 @@ use super::loss::{Loss, Losses};
 use super::{Deployment, Member, Node};
 
 /// With `no`, the operator has chosen each replica's shard, as the Helm chart does. Zones are then no reason to change that.
-pub(crate) const MIGRATION: &str = "cluster-allow-replica-migration";
+pub const MIGRATION: &str = "cluster-allow-replica-migration";
 
 /// Whether two values of `availability-zone` name the same zone. The empty one names none.
 pub fn is_same_zone(one: &str, other: &str) -> bool {

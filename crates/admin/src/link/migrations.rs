@@ -82,7 +82,7 @@ pub fn running(link: &Link) -> Result<Vec<Job>> {
 }
 
 /// One message for each job that the node itself knows to be in doubt.
-pub(crate) fn in_doubt(link: &Link) -> Result<Vec<String>> {
+pub fn in_doubt(link: &Link) -> Result<Vec<String>> {
     Ok(list(link)?.into_iter().flatten().filter(Job::is_in_doubt).map(|job| refusal(link, &job)).collect())
 }
 

@@ -13,11 +13,11 @@ use crate::terminal::joined;
 use crate::{Result, error};
 
 /// All members that a node knows, including itself.
-pub(crate) type View = BTreeMap<NodeId, Seen>;
+pub type View = BTreeMap<NodeId, Seen>;
 
 /// One node's view of a member. A thousand nodes have a million of these, so the slots are stored as ranges.
 #[derive(Clone)]
-pub(crate) struct Seen {
+pub struct Seen {
     pub address: Address,
     pub master: Option<NodeId>,
     pub ranges: Vec<(u16, u16)>,
@@ -60,7 +60,7 @@ pub fn failed_nodes(link: &Link) -> Result<Vec<Address>> {
 }
 
 /// A node's own line of CLUSTER NODES, and its view of all members.
-pub(crate) fn look(link: &Link) -> Result<(NodeLine, View)> {
+pub fn look(link: &Link) -> Result<(NodeLine, View)> {
     let (me, members) = lines(link)?;
     let seen = |line: &NodeLine| Seen {
         address: Address { host: line.ip.to_string(), port: line.tcp_port },

@@ -132,7 +132,9 @@ fn in_flags(SetupError { directive, why }: SetupError) -> Error {
 
 #[cfg(test)]
 mod tests {
-    use crate::cluster::args::parse;
+    use clap::{Args, Command, FromArgMatches};
+
+    use super::TlsFlags;
 
     #[test]
     fn errors_name_flags_and_no_directives() {
@@ -144,9 +146,9 @@ mod tests {
             ("--tls --insecure --tls-ciphers RC4", "--tls-ciphers: "),
             ("--tls --insecure --sni a/b", "--sni: "),
         ] {
-            let line = format!("redoubt-node cluster check a:1 {flags}");
-            let cli = parse(line.split(' ').map(Into::into).collect()).unwrap().unwrap();
-            let error = cli.options.tls.load().unwrap_err().to_string();
+            let program = TlsFlags::augment_args(Command::new("tool").no_binary_name(true));
+            let flags = TlsFlags::from_arg_matches(&program.get_matches_from(flags.split(' '))).unwrap();
+            let error = flags.load().unwrap_err().to_string();
             assert!(
                 error.starts_with(start) && !error.contains("-file") && !error.contains("-dir"),
                 "{error}"

@@ -77,8 +77,8 @@ impl Packer {
     pub(crate) fn for_restore(target: &Deployment) -> Packer {
         let keeps_producers = target.nodes.iter().filter(|node| node.member.answers()).all(|node| {
             !node.setting("stream-idmp-duration").is_empty()
-                || release(&node.member.info.redoubt_version) >= Some((0, 3))
-                || (!node.member.is_redoubt() && release(&node.member.info.redis_version) >= Some((8, 6)))
+                || node.member.is_redoubt()
+                || release(&node.member.info.redis_version) >= Some((8, 6))
         });
         let packer = Packer::new(target);
         let settings = target.nodes.iter().filter_map(|node| node.setting("rdb-version").parse().ok());

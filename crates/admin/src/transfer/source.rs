@@ -63,6 +63,11 @@ impl Part {
 }
 
 impl Source {
+    /// Adds the snapshots of `other`, which are read after the present ones.
+    pub fn append(&mut self, other: Source) {
+        self.parts.extend(other.parts);
+    }
+
     fn of(parts: Vec<Part>) -> Source {
         Source { parts, ..Source::default() }
     }

@@ -64,28 +64,6 @@ fn is_known(name: &[u8]) -> bool {
     row(name).is_some() || others.into_iter().any(|other| other.as_bytes().eq_ignore_ascii_case(name))
 }
 
-impl Row {
-    /// Whether the directive has to leave a file that release 0.2 is to read.
-    pub fn is_since_0_3(&self) -> bool {
-        self.is_newer_than(&[include_str!("tests/released/0.1.txt"), include_str!("tests/released/0.2.txt")])
-    }
-
-    /// Whether the directive has to leave a file that release 0.3 is to read.
-    pub fn is_since_0_4(&self) -> bool {
-        self.is_since_0_3() && self.is_newer_than(&[include_str!("tests/released/0.3.txt")])
-    }
-
-    /// Whether the directive has to leave a file that release 0.4 is to read.
-    pub fn is_since_0_5(&self) -> bool {
-        self.is_since_0_4() && self.is_newer_than(&[include_str!("tests/released/0.4.txt")])
-    }
-
-    fn is_newer_than(&self, released: &[&str]) -> bool {
-        let mut names = released.iter().flat_map(|names| names.split_whitespace());
-        matches!(self.standing, Standing::Live(_)) && !names.any(|name| name == self.name)
-    }
-}
-
 /// The settings as they were at the start or at the last rewrite, and where they came from at the start.
 #[derive(Debug, Default)]
 pub struct Baseline {

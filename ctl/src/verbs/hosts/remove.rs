@@ -3,7 +3,6 @@
 //! A node that runs is shut down, since it would otherwise come back by itself or serve old data. No master of slots is
 //! ever removed, so the data always stay with a member that works.
 
-use redoubt_admin::cluster::Verb;
 use redoubt_admin::deployment::findings::Finding;
 use redoubt_admin::deployment::logins::LoginFlaw;
 use redoubt_admin::deployment::replica::Flaw;
@@ -14,6 +13,7 @@ use redoubt_admin::terminal::{joined, printable};
 use redoubt_admin::{Error, Result};
 
 use crate::ctl::Ctl;
+use crate::verbs::cluster::Verb;
 use crate::verbs::hosts::membership;
 
 /// The findings with which a Sentinel that is reset would not find all members again.
@@ -256,7 +256,7 @@ impl<'a> Removal<'a> {
     /// Makes all nodes of a cluster forget one.
     fn forget(&self, ctl: &Ctl, id: &str) -> Result {
         let entry = self.nodes(false).find(|node| node.member.answers()).ok_or("No other node answers.")?;
-        ctl.cluster_verb(Verb::del_node(&entry.member.address, id))
+        Verb::del_node(&entry.member.address, id).run(ctl)
     }
 
     fn leave_cluster(&self, ctl: &Ctl) -> Result {

@@ -19,8 +19,7 @@ const LONGEST_SECS: u64 = 7 * DAY_SECS;
 #[derive(Debug, clap::Args)]
 #[command(after_help = "In a cluster, the command fails if any node is unreachable. Under Sentinels, it \
     fails if the unreachable ones could form a quorum. Even then, failover stays paused on the members that \
-    it has reached. A restarted master yields to an in-sync replica that holds more, also in a pause. But a \
-    replica of release 0.3 obeys the pause, and that master serves again after ten seconds.")]
+    it has reached. A restarted master yields to an in-sync replica that holds more, also in a pause.")]
 pub struct Arguments {
     #[command(flatten)]
     pub target: Target,

@@ -98,8 +98,8 @@ fn objection(deployment: &Deployment, site: Site) -> Option<String> {
     if moving.is_empty() {
         return None;
     }
-    if let Some(old) = deployment.members().find(|member| member.answers() && !member.knows_sites()) {
-        return Some(format!("{old} runs {}, which knows no sites. Upgrade it first.", old.version()));
+    if let Some(other) = deployment.members().find(|member| member.answers() && !member.is_redoubt()) {
+        return Some(format!("{other} runs {}, which knows no sites. Replace it first.", other.version()));
     }
     let voters = match deployment.mode {
         Mode::Cluster => deployment.node_members().filter(|it| it.site() == site).count(),

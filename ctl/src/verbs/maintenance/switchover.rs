@@ -13,9 +13,8 @@ use crate::ctl::Ctl;
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "For a replica outside the in-sync set, the command raises `target-sync-replicas` \
-    for a while. If it is killed then, the next `switchover` or `drain` restores the value. With nodes older \
-    than release 0.3, restore it yourself. Under Sentinels, --to needs a redoubt-sentinel of release 0.2 or \
-    later.")]
+    for a while. If it is killed then, the next `switchover` or `drain` restores the value. Under \
+    Sentinels, --to needs a redoubt-sentinel.")]
 pub struct Arguments {
     #[command(flatten)]
     pub target: Target,

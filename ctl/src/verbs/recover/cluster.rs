@@ -1,7 +1,6 @@
 //! The recovery of a cluster: each shard goes on with its fullest copy, and the slots of one without any go to the others.
 
 use redoubt_admin::Result;
-use redoubt_admin::cluster::Verb;
 use redoubt_admin::deployment::{Deployment, Node, field};
 use redoubt_admin::link::nodes;
 use redoubt_admin::terminal::joined;
@@ -9,6 +8,7 @@ use redoubt_wire::slot_set::SlotSet;
 
 use super::{insist, order, takeover, takes_writes};
 use crate::ctl::Ctl;
+use crate::verbs::cluster::Verb;
 
 /// The nodes that have to be forgotten: those of shards without a copy, and voters of a record that has lost most of them.
 /// Others stay known, so that they follow their shard's master if they return.
@@ -109,7 +109,7 @@ pub fn recover(ctl: &Ctl, deployment: &Deployment, shards: &[usize]) -> Result {
         let serving = deployment.nodes.iter().find(|node| node.member.answers() && deployment.serves(node));
         let master = successors.first().copied().or(serving).unwrap_or(entry);
         ctl.note_lost_slots(master, lost_slots(deployment, shards).len());
-        ctl.cluster_verb(Verb::fix(&entry.member.address))?;
+        Verb::fix(&entry.member.address).run(ctl)?;
     }
     Ok(())
 }

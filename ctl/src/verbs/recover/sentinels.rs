@@ -3,7 +3,6 @@
 use std::cmp::Reverse;
 
 use redoubt_admin::deployment::{Deployment, Node, Sentinel, describes, field, has_flag};
-use redoubt_admin::link::info::release;
 use redoubt_admin::terminal::{joined, printable};
 use redoubt_admin::{Error, Result};
 
@@ -103,12 +102,6 @@ pub fn recover(ctl: &Ctl, deployment: &Deployment) -> Result {
     for sentinel in deployment.answering_sentinels().filter(|_| !gone.is_empty()) {
         ctl.out.say(format_args!(">>> Making Sentinel {} forget those that are down", sentinel.member));
         let link = ctl.connect_sentinel(&sentinel.member.address)?;
-        if release(&sentinel.member.info.redoubt_version) < Some((0, 3)) {
-            return Err(
-                "That takes a redoubt-sentinel of 0.3.0 or later. Start one with this Sentinel's file."
-                    .into(),
-            );
-        }
         ctl.wait(|| {
             let prune = order(&link, &["SENTINEL", "PRUNE", name])?;
             let known = membership::view_of(ctl, &sentinel.member.address, name)?;

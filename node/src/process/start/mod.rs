@@ -50,8 +50,8 @@ const USAGE: &str = "usage: redoubt-node [FILE] [-] [--name value ...]
                    back into FILE: redoubt-node --export-state FILE --dir DIR
     --sentinel     run as a Sentinel, as redoubt-sentinel FILE does; so does
                    a link to this program that is named redis-sentinel
-    cluster        make, check, fix and reshape a cluster, as
-                   redis-cli --cluster does: redoubt-node cluster --help
+    cluster        runs redoubtctl cluster, which makes, checks, fixes and
+                   reshapes a cluster, as redis-cli --cluster does
     check-aof, check-rdb
                    look at the files of a node that is not running, and repair
                    them: redoubt-node check-aof --help

@@ -147,11 +147,6 @@
 {{- end }}
 {{- end }}
 
-{{- /* These two reach running pods at once. */}}
-{{- if and (or .Values.auth.simpleLogin .Values.startApart) (dig "metadata" "labels" "helm.sh/chart" "" $first | regexMatch "-0[.]3[.][0-9]+$") }}
-{{- fail "The running members of 0.3 know neither `auth.simpleLogin` nor `startApart`. Upgrade without them first." }}
-{{- end }}
-
 {{- define "redoubt.size" -}}
 {{ if eq .Values.mode "cluster" }}shards={{ include "redoubt.shards" . }},{{ end }}replicas={{ .Values.replicas }}
 {{- end }}

@@ -1,4 +1,4 @@
-//! The manual's tables of the options that redis-sentinel lacks, and of those that an older release does not know.
+//! The manual's table of the options that redis-sentinel lacks.
 
 use redoubt_manual::check_table;
 
@@ -9,23 +9,23 @@ const OF_REDIS: &str = "deny-scripts-reconfig resolve-hostnames announce-hostnam
     client-reconfig-script auth-pass auth-user master-reboot-down-after-period rename-command myid current-epoch monitor \
     config-epoch leader-epoch known-replica known-sentinel";
 
-/// Redoubt's own options, each with the release that brought it and its meaning.
+/// Redoubt's own options, each with its meaning.
 #[rustfmt::skip]
-const OWN: &[[&str; 3]] = &[
-    ["down-on-refused", "0.1", "The master counts as down once its host has [refused connections](in-sync.md#a-crash-is-noticed-sooner) for that long."],
-    ["vip", "0.1", "Names a [virtual IP](virtual-ip.md), so that the Sentinel never mistakes it for a member's own address."],
-    ["insync-record", "0.1", "The line in which the Sentinel saves its record of [the in-sync set](in-sync.md#under-sentinels). Delete it only after you have turned the set off and stopped all Sentinels."],
-    ["insync-id", "0.1", "The Sentinel saves here the id that identifies it in records of the in-sync set. Delete this line together with `insync-record`."],
-    ["strict-trust", "0.2", "Other Sentinels have to [prove that they belong](security.md#strict-trust) to the deployment."],
-    ["trust-secret", "0.2", "The shared secret for `strict-trust`."],
-    ["failover-paused-until", "0.2", "The end time of a [pause of automatic failover](maintenance.md#pause-automatic-failover)."],
-    ["recover-after-power-cut", "0.3", "The Sentinels [restore service by themselves after a power cut](in-sync.md#after-a-power-cut)."],
-    ["node", "0.3", "Lists a node, so that [its configuration needs no `replicaof`](#files-that-name-no-role)."],
-    ["founders", "0.3", "How many Sentinels must be connected before they choose a new deployment's first master."],
-    ["password-only-user", "0.4", "A client that sends this user's password [needs no user name](security.md#simple-applications)."],
-    ["anonymous-user", "0.4", "A client that has not logged in has this user's rights, with at most 10 words in a command, and about 100 subscriptions."],
-    ["promote-any-replica", "0.4", "Without an in-sync set, an empty or outdated replica is promoted if no better one is up. This suits only [a cache](hosts.md#a-cache)."],
-    ["down-on-silent-host", "0.5", "With an in-sync set, a node counts as down once [its host has answered nothing](dead-hosts.md) for that long, which is at least 100 ms."],
+const OWN: &[[&str; 2]] = &[
+    ["down-on-refused", "The master counts as down once its host has [refused connections](in-sync.md#a-crash-is-noticed-sooner) for that long."],
+    ["vip", "Names a [virtual IP](virtual-ip.md), so that the Sentinel never mistakes it for a member's own address."],
+    ["insync-record", "The line in which the Sentinel saves its record of [the in-sync set](in-sync.md#under-sentinels). Delete it only after you have turned the set off and stopped all Sentinels."],
+    ["insync-id", "The Sentinel saves here the id that identifies it in records of the in-sync set. Delete this line together with `insync-record`."],
+    ["strict-trust", "Other Sentinels have to [prove that they belong](security.md#strict-trust) to the deployment."],
+    ["trust-secret", "The shared secret for `strict-trust`."],
+    ["failover-paused-until", "The end time of a [pause of automatic failover](maintenance.md#pause-automatic-failover)."],
+    ["recover-after-power-cut", "The Sentinels [restore service by themselves after a power cut](in-sync.md#after-a-power-cut)."],
+    ["node", "Lists a node, so that [its configuration needs no `replicaof`](#files-that-name-no-role)."],
+    ["founders", "How many Sentinels must be connected before they choose a new deployment's first master."],
+    ["password-only-user", "A client that sends this user's password [needs no user name](security.md#simple-applications)."],
+    ["anonymous-user", "A client that has not logged in has this user's rights, with at most 10 words in a command, and about 100 subscriptions."],
+    ["promote-any-replica", "Without an in-sync set, an empty or outdated replica is promoted if no better one is up. This suits only [a cache](hosts.md#a-cache)."],
+    ["down-on-silent-host", "With an in-sync set, a node counts as down once [its host has answered nothing](dead-hosts.md) for that long, which is at least 100 ms."],
 ];
 
 #[test]
@@ -34,22 +34,8 @@ fn the_manual_lists_each_option_that_redis_lacks() {
         let mut known = OF_REDIS.split(' ').chain(OWN.iter().map(|[name, ..]| *name));
         assert!(known.any(|known| known == name), "add {name} to OWN");
     }
-    let line = |[name, since, meaning]: &[&str; 3]| {
-        format!("| `{name} {}` | {since} | {meaning} |", row(name).expect(name).form.replace('|', "\\|"))
+    let line = |[name, meaning]: &[&str; 2]| {
+        format!("| `{name} {}` | {meaning} |", row(name).expect(name).form.replace('|', "\\|"))
     };
-    check_table("docs/configuration.md", "| `sentinel …` | since | meaning |", OWN.iter().map(line));
-}
-
-#[test]
-fn the_manual_names_each_option_that_an_older_release_lacks() {
-    let line = |new: &[[&str; 3]]| {
-        let names = Vec::from_iter(new.iter().map(|[name, ..]| format!("`sentinel {name}`")));
-        format!("| {} | {} |", new[0][1], names.join(", "))
-    };
-    let releases = Vec::from_iter(OWN.chunk_by(|[_, a, _], [_, b, _]| a == b).skip(1));
-    check_table(
-        "docs/upgrades.md",
-        "| to go back to a release before | also remove these from the Sentinels' files |",
-        releases.into_iter().rev().map(line),
-    );
+    check_table("docs/configuration.md", "| `sentinel …` | meaning |", OWN.iter().map(line));
 }

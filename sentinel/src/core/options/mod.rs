@@ -37,7 +37,7 @@ pub struct Row {
 
 bits! {
     /// The rules of an option, as a set.
-    pub struct Rules(u16) {
+    pub struct Rules(u8) {
         /// The Sentinel finds the value out by itself, or it ends by itself. All other options are settings.
         STATE = 0,
         /// A line that states the default stays in the file.
@@ -52,12 +52,6 @@ bits! {
         HIDDEN = 5,
         /// The option is part of a login, so a change makes the links anew.
         LOGIN = 6,
-        /// Release 0.2 refuses a file with the option.
-        SINCE_0_3 = 7,
-        /// Release 0.3 does so too.
-        SINCE_0_4 = 8,
-        /// Release 0.4 does so too.
-        SINCE_0_5 = 9,
     }
 }
 
@@ -114,8 +108,8 @@ pub static ROWS: &[Row] = rows! {
     "sentinel-user" "<user>" [LISTED LOGIN] Global(field!(Text, sentinel_user));
     "sentinel-pass" "<password>" [LISTED LOGIN] Global(field!(Text, sentinel_pass));
     "trust-secret" "<secret>" [HIDDEN] Global(field!(LongSecret, trust_secret));
-    "password-only-user" "<user>" [SINCE_0_3 SINCE_0_4] Global(field!(Text, password_only_user));
-    "anonymous-user" "<user>" [SINCE_0_3 SINCE_0_4] Global(field!(Text, anonymous_user));
+    "password-only-user" "<user>" [] Global(field!(Text, password_only_user));
+    "anonymous-user" "<user>" [] Global(field!(Text, anonymous_user));
     "loglevel" "<level>" [COMMAND_ONLY LISTED] Global(field!(LogLevel, loglevel));
 
     "quorum" "<master> <number>" [COMMAND_ONLY] OfMaster(field!(Count, quorum));
@@ -130,17 +124,17 @@ pub static ROWS: &[Row] = rows! {
     "rename-command" "<master> <command> <its other name>" [] List(3, readers::rename, |cfg| {
         cfg.renames.iter().map(|(old, new)| vec![old.clone(), new.clone()]).collect()
     });
-    "node" "<master> <host> <port>" [SINCE_0_3] List(3, readers::node, |cfg| {
+    "node" "<master> <host> <port>" [] List(3, readers::node, |cfg| {
         cfg.nodes.iter().map(|(host, port)| vec![host.clone(), port.to_string()]).collect()
     });
-    "founders" "<master> <number>" [SINCE_0_3] OfMaster(field!(Count, founders));
+    "founders" "<master> <number>" [] OfMaster(field!(Count, founders));
     // Clients index into the reply of SENTINEL MASTER, so a new listed option goes after these.
     "down-on-refused" "<master> <milliseconds>" [KEEPS_LINE LISTED] OfMaster(field!(OptionalTimeout, down_on_refused_ms));
     "vip" "<master> <ip>" [LISTED] List(2, readers::vip, |cfg| cfg.vips.iter().map(|ip| vec![ip.to_string()]).collect());
     "failover-paused-until" "<master> <seconds since 1970>" [STATE LISTED] OfMaster(field!(Moment, failover_paused_until_secs));
-    "recover-after-power-cut" "<master> yes|no" [LISTED SINCE_0_3] OfMaster(field!(Flag, recover_after_power_cut));
-    "promote-any-replica" "<master> yes|no" [LISTED SINCE_0_3 SINCE_0_4] OfMaster(field!(Flag, promote_any_replica));
-    "down-on-silent-host" "<master> <milliseconds>" [LISTED SINCE_0_3 SINCE_0_4 SINCE_0_5] OfMaster(field!(Silence, down_on_silent_host_ms));
+    "recover-after-power-cut" "<master> yes|no" [LISTED] OfMaster(field!(Flag, recover_after_power_cut));
+    "promote-any-replica" "<master> yes|no" [LISTED] OfMaster(field!(Flag, promote_any_replica));
+    "down-on-silent-host" "<master> <milliseconds>" [LISTED] OfMaster(field!(Silence, down_on_silent_host_ms));
 
     "myid" "<id>" [STATE] Remembered(1..=1, readers::my_id);
     "current-epoch" "<epoch>" [STATE] Remembered(1..=1, readers::current_epoch);

@@ -75,7 +75,7 @@ impl Entry {
     }
 
     /// The entry of a cluster's node, from its own line of CLUSTER NODES.
-    pub(crate) fn of(me: &NodeLine, address: &Address) -> Entry {
+    pub fn of(me: &NodeLine, address: &Address) -> Entry {
         let open = |slots: &[(u16, NodeId)]| slots.iter().map(|(slot, id)| (*slot, id.to_string())).collect();
         Entry {
             migrating: open(&me.migrating),
@@ -85,7 +85,7 @@ impl Entry {
     }
 
     /// The entry of a cluster's node whose snapshot file is to be used for these slots.
-    pub(crate) fn holding(me: &NodeLine, address: &Address, slots: &SlotSet) -> Entry {
+    pub fn holding(me: &NodeLine, address: &Address, slots: &SlotSet) -> Entry {
         Entry {
             flags: if me.flags.any(Flags::REPLICA) { "slave" } else { "master" }.into(),
             current_epoch: me.config_epoch,
@@ -283,7 +283,7 @@ pub(crate) fn keep_earlier(directory: &Path, table: &[Entry]) -> io::Result<Opti
 }
 
 /// Gives the files their final names, and describes them in `summary`. The directory must hold no other backup.
-pub(crate) fn publish(directory: &Path, table: &[Entry], summary: &mut Summary) -> io::Result<()> {
+pub fn publish(directory: &Path, table: &[Entry], summary: &mut Summary) -> io::Result<()> {
     let (table_path, summary_path) = (directory.join(TABLE), directory.join(SUMMARY));
     let mut files = files_of(table, directory);
     write_json(&partial(&table_path), &table)?;
@@ -305,12 +305,12 @@ pub(crate) fn publish(directory: &Path, table: &[Entry], summary: &mut Summary) 
 }
 
 /// The snapshot files of the masters in `table`.
-pub(crate) fn files_of(table: &[Entry], directory: &Path) -> Vec<PathBuf> {
+pub fn files_of(table: &[Entry], directory: &Path) -> Vec<PathBuf> {
     table.iter().filter(|entry| entry.is_master()).map(|entry| entry.file(directory)).collect()
 }
 
 /// The name of a file while it is written.
-pub(crate) fn partial(file: &Path) -> PathBuf {
+pub fn partial(file: &Path) -> PathBuf {
     file.with_extension("partial")
 }
 
@@ -320,7 +320,7 @@ pub fn make_folder(path: &Path) -> io::Result<()> {
 }
 
 /// Begins a file of a backup. One that a killed run has left goes first, since it may have another mode.
-pub(crate) fn create(path: &Path) -> io::Result<File> {
+pub fn create(path: &Path) -> io::Result<File> {
     if path.exists() {
         fs::remove_file(path)?;
     }

@@ -1,12 +1,12 @@
 //! The steps of `add` in a cluster: which shard each new node joins, and which nodes become the masters of new shards.
 
 use redoubt_admin::Result;
-use redoubt_admin::cluster::Verb;
 use redoubt_admin::deployment::{Deployment, Node, Site, is_same_zone};
 use redoubt_admin::link::Address;
 
 use super::{Newcomer, begin, until_copied};
 use crate::ctl::Ctl;
+use crate::verbs::cluster::Verb;
 
 /// Returns `false` in a dry run.
 pub(super) fn join(
@@ -106,11 +106,11 @@ pub(super) fn join(
         ctl.connect(&node.address)?.call(format!("CONFIG SET serving-site {serving}"))?;
     }
     for (_, verb) in steps {
-        ctl.cluster_verb(verb)?;
+        verb.run(ctl)?;
     }
     newcomers.iter().try_for_each(|node| until_copied(ctl, &node.address))?;
     if ctl.survey()?.is_badly_spread() {
-        ctl.cluster_verb(Verb::spread(entry))?;
+        Verb::spread(entry).run(ctl)?;
     }
     Ok(true)
 }

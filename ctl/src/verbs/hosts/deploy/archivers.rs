@@ -11,7 +11,7 @@ use crate::folder::files::{self, ARCHIVE, Files};
 
 impl Site {
     fn archive_of(&self, machine: &Machine) -> Option<String> {
-        if self.goes_back() { None } else { archive::url_in(self.wanted(machine)) }
+        archive::url_in(self.wanted(machine))
     }
 
     /// The steps for the archivers that do not run as the folder says.
@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn archivers_start_once_stop_for_an_older_release_and_keep_their_secret() {
+    fn archivers_start_once_stop_without_their_file_and_keep_their_secret() {
         let mut site = site("sentinel --archive /mnt/a --witness 10.0.0.3");
         assert!(matches!(
             site.plan(None)[..],
@@ -136,8 +136,8 @@ mod tests {
             facts.has_current_archiver = true;
         }
         assert_eq!((site.archivers().count(), site.lost_archive_secrets().count()), (0, 0));
-        site.machines[0].facts.version = "0.3.0".into();
-        site.fit_files_to_programs().unwrap();
+        site.folder.hosts.get_mut("10.0.0.1").unwrap().remove(ARCHIVE);
+        site.machines[0].facts.files.remove(ARCHIVE);
         assert!(matches!(Vec::from_iter(site.archivers())[..], [Step::StopArchiver(_)]));
         files::edit(&mut site.machines[1].facts.files, ARCHIVE, |file| file.update("secret", "earlier"));
         assert_eq!(site.lost_archive_secrets().count(), 1);
@@ -145,7 +145,6 @@ mod tests {
             let own = site.folder.hosts.get_mut("10.0.0.2").unwrap();
             own.insert("kept".into(), secret.into());
             files::edit(own, ARCHIVE, |file| file.put("secret-file", &["kept"]));
-            site.for_older_programs.clear();
             assert_eq!(site.lost_archive_secrets().count(), objections);
         }
         let on_host = &mut site.machines[1].facts.files;

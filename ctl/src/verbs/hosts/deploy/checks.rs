@@ -2,14 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use redoubt_admin::deployment::Deployment;
+use redoubt_admin::deployment::{Deployment, Member};
 use redoubt_admin::terminal::joined;
 use redoubt_wire::directives::memory;
 
 use super::facts::Facts;
 use super::needs;
 use super::network::placements;
-use super::packages::is_classic;
 use super::plan::{Leaver, Machine, Site, Unit};
 use crate::folder::files::{self, CTL, Files, TRUSTED};
 use crate::folder::key::Key;
@@ -18,6 +17,18 @@ use crate::table::size;
 
 /// `status` objects to clocks that are further apart.
 const MOST_SKEW_SECS: u64 = 10;
+const UPGRADE_FIRST: &str = "Upgrade to 0.5 first, with the redoubtctl and the packages of 0.5.";
+
+/// Whether a version is of a release before 0.5, which cannot run beside this one.
+fn is_too_old(version: &str) -> bool {
+    ["0.1.", "0.2.", "0.3.", "0.4."].iter().any(|release| version.starts_with(release))
+}
+
+/// Objects to a member that still runs such a release, whatever its host has installed.
+pub fn old_member(member: &Member) -> Option<String> {
+    is_too_old(&member.info.redoubt_version)
+        .then(|| format!("{member} runs {}. {UPGRADE_FIRST}", member.version()))
+}
 
 /// Whether a host's files are of the folder's deployment. They have to share its first revision, or else a secret or an
 /// authority if there are any. Two deployments may have the same company's authority, so the files also have to name
@@ -99,8 +110,15 @@ impl Site {
     pub fn objections(&self) -> Vec<String> {
         let mut all = self.folder.unread.clone();
         all.extend(self.loss_of_all_volumes());
-        all.extend(self.logins_too_new());
-        all.extend(self.sites_too_new(None));
+        if let Some(packages) = &self.packages
+            && is_too_old(&packages.version)
+        {
+            all.push(format!(
+                "{} has release {}. This redoubtctl goes back no further than 0.5, whose redoubtctl goes on from there.",
+                packages.folder.display(),
+                packages.version
+            ));
+        }
         all.extend(self.misfits_of_certificates());
         if self.is_new() {
             all.extend(self.obstacles_to_founding());
@@ -158,8 +176,11 @@ impl Site {
 
     fn lack_of_programs(&self, facts: &Facts) -> Option<String> {
         match &self.packages {
-            None if facts.version.is_empty() || is_classic(&facts.version) => {
-                Some("lacks Redoubt 0.3 or later. Pass --packages with the folder of `make deb` or `make release`, or install the tarball there.".into())
+            _ if is_too_old(&facts.version) && !facts.is_blank() => {
+                Some(format!("has release {}. {UPGRADE_FIRST}", facts.version))
+            }
+            None if facts.version.is_empty() || is_too_old(&facts.version) => {
+                Some("lacks Redoubt 0.5 or later. Pass --packages with the folder of `make deb` or `make release`, or install the tarball there.".into())
             }
             Some(_) if facts.is_from_sources => {
                 Some("has Redoubt in /usr/local, which would hide the packages. Leave --packages out, and install all hosts in that way.".into())
@@ -174,10 +195,6 @@ impl Site {
                 packages.folder.display(),
                 joined(&packages.platforms, " and ")
             )),
-            Some(_) if self.goes_back() && (facts.is_blank() || !self.leaving.is_empty()) => Some(
-                "cannot go back to release 0.2 while hosts come or go. Deploy the present release first."
-                    .into(),
-            ),
             _ => None,
         }
     }

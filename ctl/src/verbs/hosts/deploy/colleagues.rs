@@ -22,7 +22,7 @@ use crate::folder::settings::{Line, Settings};
 impl Site {
     /// Whether a host's files change only when somebody deploys or edits them. Members rewrite classic files.
     fn has_still_files(&self, machine: &Machine) -> bool {
-        !self.goes_back() && !self.adopted.contains(&machine.host.name)
+        !self.adopted.contains(&machine.host.name)
     }
 
     fn states<'a>(&self, seen: &'a Seen, machine: &Machine) -> Option<&'a BTreeSet<State>> {
@@ -225,10 +225,8 @@ impl Site {
     /// The record of a run that has taken all its steps.
     pub fn seen_at_end(&self) -> Seen {
         let mut seen = Seen::default();
-        if !self.goes_back() {
-            let state =
-                |machine: &Machine| (machine.host.address, [seen::state(&self.deployed(machine))].into());
-            seen.hosts.extend(self.machines.iter().map(state));
+        for machine in &self.machines {
+            seen.hosts.insert(machine.host.address, [seen::state(&self.deployed(machine))].into());
         }
         seen
     }

@@ -215,40 +215,15 @@ restart() {
     control restart "$1" || { take_back "$1" >&2; return 1; }
 }
 
-# while_stopped UNIT COMMAND...: starts the unit again also if the command fails.
-while_stopped() {
+# take_over UNIT: the first start with the directive imports the role and the votes of the file. The unit starts again also
+# if the file cannot be changed.
+take_over() {
     local status=0
+    look_up "$1"
     control stop "$1"
-    "${@:2}" || status=$?
+    as_member sed -i "\$a config-read-only yes" "$etc/$name.conf" || status=$?
     control start "$1"
     return $status
-}
-
-# take_over UNIT: the first start with the directive imports the role and the votes of the file.
-take_over() {
-    look_up "$1"
-    while_stopped "$1" as_member sed -i "\$a config-read-only yes" "$etc/$name.conf"
-}
-
-# go_back UNIT PATTERN: writes the state into the file, and takes out the directives that match.
-go_back() {
-    look_up "$1"
-    sed -i -E "/^\s*($2)\s/Id" $etc/redoubtctl.conf
-    if [[ -d /run/credentials/$1.service ]]; then
-        # The export needs the unit's credentials, which go when it stops.
-        export CREDENTIALS_DIRECTORY=$work/credentials
-        cp -r "/run/credentials/$1.service" "$CREDENTIALS_DIRECTORY"
-        chown -R redoubt "$CREDENTIALS_DIRECTORY"
-        chmod o+x "$work"
-    fi
-    while_stopped "$1" make_classic "$2"
-}
-
-make_classic() {
-    if grep -qiE '^\s*config-read-only\s+"?yes' "$etc/$name.conf"; then
-        as_member "$program" --export-state "$etc/$name.conf" --dir "$lib/$name" || return
-    fi
-    as_member sed -i -E "/^\s*($1)\s/Id" "$etc/$name.conf"
 }
 
 # A server of NFS may not let root do this, and then its administrator has to.
@@ -268,7 +243,6 @@ demand_archive() { archive run --dry-run || fail "This host does not reach the a
 # restart_archiver DROP-IN
 restart_archiver() { write_drop_in "$1" $archive_drop_in; control restart redoubt-archive; }
 
-# An older release has no such unit.
 stop_archiver() {
     systemctl -q stop redoubt-archive 2>/dev/null || true
     rm -f /etc/systemd/system/*.wants/redoubt-archive.service $archive_drop_in

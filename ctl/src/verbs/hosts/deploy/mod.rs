@@ -16,7 +16,6 @@ mod losses;
 mod needs;
 mod network;
 mod news;
-mod older;
 mod packages;
 mod plan;
 mod ports;
@@ -104,7 +103,7 @@ struct Choices {
     /// Apply settings that evict keys, refuse writes, or keep no data on disk
     #[arg(long)]
     allow_loss: bool,
-    /// Add the lines that `init` has gained since it wrote the folder, and remove those that it has dropped
+    /// Add the lines that `init` has gained since it wrote the folder
     #[arg(long)]
     add_new_lines: bool,
 }
@@ -246,24 +245,13 @@ fn look(ctl: &Ctl, ssh: &Ssh, args: &Arguments) -> Result<(Site, Seen)> {
             facts.as_ref().filter(|it| !it.running.is_empty()).and_then(|it| it.files.get(TRUSTED).cloned());
         Leaver { host: host.clone(), is_in_reach: facts.is_some(), may_have_data, trusted }
     });
-    let mut site = Site {
-        folder,
-        packages,
-        machines,
-        leaving,
-        adopted: Vec::new(),
-        edits: Vec::new(),
-        for_older_programs: BTreeMap::new(),
-    };
+    let mut site = Site { folder, packages, machines, leaving, adopted: Vec::new(), edits: Vec::new() };
     site.adopt()?;
     if args.choices.merge {
         site.merge(&seen);
     }
     if args.choices.add_new_lines {
         site.add_new_lines();
-    }
-    if let Some(warning) = site.fit_files_to_programs() {
-        ctl.out.say(warning);
     }
     refuse(site.lost_archive_secrets())?;
     refuse(site.objections()).map(|()| (site, seen))
@@ -297,8 +285,7 @@ impl Site {
             let paths = |host| self.folder.hosts[host].keys().map(move |name| format!("{host}/{name}"));
             self.folder.keep_copies(self.folder.hosts.keys().flat_map(paths))?;
         }
-        // On the way back, the folder in memory has the hosts' classic files.
-        if self.goes_back() { Ok(()) } else { Ok(self.folder.save()?) }
+        Ok(self.folder.save()?)
     }
 
     /// Takes the hosts' settings into the folder's copy in memory, wherever one of the two has classic files.
@@ -319,9 +306,7 @@ impl Site {
         if found.is_empty() {
             return Ok(());
         }
-        if !self.goes_back() {
-            self.adopted = found.keys().cloned().collect();
-        }
+        self.adopted = found.keys().cloned().collect();
         let blank =
             Vec::from_iter(self.machines.iter().filter(|it| it.facts.is_blank()).map(|it| &it.host.name));
         let (unused, used) = found.into_iter().partition(|(name, _)| blank.contains(&name));
@@ -365,7 +350,7 @@ impl Run<'_> {
             deployment.members().find(|member| member.refuses_login() && site.place_of(member).is_some());
         let refusing = refusing.filter(|_| site.locked_machine(&deployment).is_none());
         refuse(refusing.map(|member| format!("{member} refuses the login. {fix}")))?;
-        refuse(site.settings_too_new(&deployment))?;
+        refuse(deployment.members().filter_map(checks::old_member))?;
         self.ctl.stay_alone("deploy").map(|()| Some(deployment))
     }
 

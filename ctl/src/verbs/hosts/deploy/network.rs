@@ -4,13 +4,11 @@ use std::net::IpAddr;
 
 use redoubt_admin::terminal::joined;
 use redoubt_wire::input::check_nesting;
-use serde_json::json;
 use serde_yaml::Value;
 
 use super::facts::Facts;
 use super::plan::{Machine, Site};
 use crate::folder::files::{AGENT, Files};
-use crate::folder::settings::Settings;
 
 /// An address of a host.
 #[derive(Clone)]
@@ -143,28 +141,6 @@ pub fn placements(own: &Files) -> Vec<Placement> {
     entries.filter_map(placement).collect()
 }
 
-/// The agent's file with an interface for each address, as agents before release 0.4 need it. `None` if none lacks one.
-pub fn with_interfaces(own: &Files, facts: &Facts) -> Option<String> {
-    let open =
-        Vec::from_iter(placements(own).into_iter().filter(|it| it.interface.is_none()).map(|it| it.address));
-    if open.is_empty() {
-        return None;
-    }
-    let mut text = String::new();
-    for line in own[AGENT].lines() {
-        text += &format!("{line}\n");
-        if let Some(address) =
-            Settings::parse(AGENT, line).value("address").as_deref().and_then(without_prefix)
-            && open.contains(&address)
-            && let Some(interface) = facts.interfaces_for(address).first()
-            && let Some(indent) = line.find("address")
-        {
-            text += &format!("{:indent$}interface: {}\n", "", json!(interface));
-        }
-    }
-    Some(text)
-}
-
 fn without_prefix(text: &str) -> Option<IpAddr> {
     text.split('/').next()?.parse().ok()
 }
@@ -231,15 +207,5 @@ mod tests {
             *text = text.replace("10.0.0.100", "10.0.0.99");
         }
         assert_eq!(site.new_addresses(&site.machines[0])[0].address.to_string(), "10.0.0.100");
-    }
-
-    #[test]
-    fn an_older_agent_is_told_its_interface() {
-        let mut site = site("sentinel --vip 10.0.0.100");
-        connect(&mut site.machines[1], "eth0 10.1.0.2/8,ens2 10.0.0.2/24");
-        site.machines[1].facts.version = "0.3.0".into();
-        site.fit_files_to_programs();
-        assert_eq!(placements(site.wanted(&site.machines[1]))[0].interface.as_deref(), Some("ens2"));
-        assert!(site.is_too_new(&site.machines[1], AGENT));
     }
 }

@@ -1,8 +1,7 @@
-//! The lines that `init` has gained or dropped since it wrote an older folder. No I/O.
+//! The lines that `init` has gained since it wrote an older folder. No I/O.
 //!
 //! A line is offered only to a file that says nothing of its setting, not even in a comment. So the operator's own
-//! values stay, and a line that was turned down does not come back. A dropped line is removed only while it stands as
-//! `init` wrote it, below its comment.
+//! values stay, and a line that was turned down does not come back.
 
 use std::collections::BTreeSet;
 
@@ -10,28 +9,18 @@ use redoubt_admin::terminal::joined;
 
 use super::plan::{Machine, Site};
 use crate::folder::settings::Settings;
-use crate::folder::{files, includes, resources, texts};
+use crate::folder::{files, includes, texts};
 
-/// The settings that `init` has gained since release 0.2, each with those that have to be on in the nodes' files.
+/// The settings of `init` without which an older folder can lose or leak data, each with those that have to be on in the nodes' files.
 /// `init` gives each of them a paragraph of its own.
-const GAINED: [(&str, &[&str]); 11] = [
-    ("reported-redis-version", &[]),
+const GAINED: [(&str, &[&str]); 5] = [
     ("tls-cluster", &["tls-port", "tls-replication"]),
     ("runtime-dir", SET_AND_FILE),
     ("recover-after-power-cut", SET_AND_FILE),
     ("sentinel recover-after-power-cut", SET_AND_FILE),
     ("sync-when-alone", SET_AND_FILE),
-    ("save", &["appendonly"]),
-    ("disable-thp", &[]),
-    ("cluster-down-on-silent-host", &["target-sync-replicas"]),
-    ("sentinel down-on-silent-host", &["target-sync-replicas"]),
-    ("cluster-require-full-coverage", &["target-sync-replicas"]),
 ];
 const SET_AND_FILE: &[&str] = &["target-sync-replicas", "appendonly"];
-
-/// The comment above the limit for Lua that `init` wrote up to release 0.4. The default `auto` gives scripts more.
-const ABOVE_LUA_LIMIT: &str =
-    "# Scripts have this memory besides, and fail beyond it (docs/configuration.md).";
 
 /// A paragraph that one file lacks.
 struct Offer {
@@ -42,23 +31,16 @@ struct Offer {
 }
 
 impl Site {
-    /// The text that offers the lines, if the folder lacks any or has dropped ones.
+    /// The text that offers the lines, if the folder lacks any.
     pub fn news(&self) -> Vec<String> {
         let offers = BTreeSet::from_iter(self.offers().into_iter().map(|it| [it.comment, it.line]));
         let mut text = Vec::from_iter(offers.iter().flatten().map(|line| format!("    {line}")));
-        if !self.for_older_programs.is_empty() {
-            return Vec::new();
-        }
         if !text.is_empty() {
             text.insert(0, "*** `init` now writes these lines, and the folder lacks them:".into());
             text.push(
                 "*** --add-new-lines adds them. To turn one down, put it into the files with a # before it."
                     .into(),
             );
-        }
-        if let Some((_, _, line)) = self.dropped().first() {
-            text.push(format!("*** `init` no longer writes `{line}`, which makes large scripts fail."));
-            text.push("*** --add-new-lines removes it. To keep it, remove the comment above it.".into());
         }
         text
     }
@@ -76,39 +58,9 @@ impl Site {
         if !added.is_empty() {
             self.edits.push(format!("Add `{}` to the folder's files.", joined(added, "`, `")));
         }
-        let dropped = self.dropped();
-        for (host, name, _) in &dropped {
-            let Some(own) = self.folder.hosts.get_mut(host) else { continue };
-            files::edit(own, name, |file| file.remove(&["lua-memory-limit".into()]));
-        }
-        if let Some((_, _, line)) = dropped.first() {
-            self.edits.push(format!("Remove `{line}` from the folder's files."));
-        }
-    }
-
-    /// The host, the file and the line of each limit for Lua that stands as `init` wrote it.
-    fn dropped(&self) -> Vec<(String, String, String)> {
-        let mut all = Vec::new();
-        let (Some(maxmemory), false) = (self.folder.blueprint.maxmemory, self.goes_back()) else {
-            return all;
-        };
-        let line = format!("lua-memory-limit {}", resources::former_lua_limit(maxmemory));
-        for (host, own) in &self.folder.hosts {
-            for (name, text) in own {
-                let lines = Vec::from_iter(text.lines());
-                let is_as_written = lines.windows(2).any(|pair| pair == [ABOVE_LUA_LIMIT, &line]);
-                if is_as_written && text.matches("lua-memory-limit").count() == 1 {
-                    all.push((host.clone(), name.clone(), line.clone()));
-                }
-            }
-        }
-        all
     }
 
     fn offers(&self) -> Vec<Offer> {
-        if self.goes_back() {
-            return Vec::new();
-        }
         let nodes = self.folder.hosts.values().flat_map(|own| {
             let names = own.keys().filter(|name| files::port_of(name).is_some());
             names.map(|name| includes::settings(own, name))

@@ -97,11 +97,6 @@ impl Site {
     }
 }
 
-/// Whether programs of this version keep their state in their files. Release 0.2 calls itself 0.1.0.
-pub fn is_classic(version: &str) -> bool {
-    version.starts_with("0.1.") || version.starts_with("0.2.")
-}
-
 #[cfg(test)]
 mod tests {
     use super::super::tests::site;

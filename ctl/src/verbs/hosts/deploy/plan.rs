@@ -3,14 +3,12 @@
 //! No run leaves a note of how far it came. Each step follows from a difference that the hosts or the members show, and
 //! ends that difference.
 
-use std::collections::BTreeMap;
-
 use redoubt_admin::deployment::{Deployment, Member, Mode, Sentinel};
 use redoubt_admin::terminal::joined;
 
 use super::changes;
 use super::facts::Facts;
-use super::packages::{Packages, is_classic};
+use super::packages::Packages;
 use crate::folder::Folder;
 use crate::folder::blueprint::Host;
 use crate::folder::files::{self, AGENT, CTL, Files, SENTINEL};
@@ -28,8 +26,6 @@ pub struct Site {
     pub adopted: Vec<String>,
     /// The lines of the plan for other changes to the folder, which are made in memory so far.
     pub edits: Vec<String>,
-    /// The files for each host whose programs would refuse those in the folder (`older`).
-    pub for_older_programs: BTreeMap<String, Files>,
 }
 
 pub struct Machine {
@@ -61,8 +57,6 @@ pub enum Step<'a> {
     Edit(&'a str),
     /// Leaves a cluster with this many shards.
     Shrink(usize),
-    /// Restarts these members on classic files.
-    GoBack(Vec<(&'a Machine, Unit)>),
     Install(Vec<&'a Machine>),
     Certificates,
     /// Copies these files, and starts the services that do not run.
@@ -116,8 +110,7 @@ impl Machine {
 
 impl Site {
     pub fn wanted(&self, machine: &Machine) -> &Files {
-        let name = &machine.host.name;
-        self.for_older_programs.get(name).unwrap_or_else(|| &self.folder.hosts[name])
+        &self.folder.hosts[&machine.host.name]
     }
 
     /// Whether no host has data, so that a deployment is founded.
@@ -130,11 +123,8 @@ impl Site {
         let refusing = Vec::from_iter(deployment.members().filter(|member| member.refuses_login()));
         let (machine, unit) = self.place_of(refusing.first()?)?;
         let is_alone = refusing.iter().all(|member| member.host == refusing[0].host);
-        (is_alone
-            && !self.goes_back()
-            && !machine.is_classic(&unit.file)
-            && !self.differing(machine).is_empty())
-        .then_some(machine)
+        (is_alone && !machine.is_classic(&unit.file) && !self.differing(machine).is_empty())
+            .then_some(machine)
     }
 
     /// The Sentinels whose quorum is below that of their file, each with the latter.
@@ -144,10 +134,6 @@ impl Site {
             Some((sentinel, file.value(Key::sentinel("monitor", &deployment.name))?.parse().ok()?))
         });
         with_wanted.filter(|(sentinel, wanted)| sentinel.number("quorum") < *wanted).collect()
-    }
-
-    pub fn goes_back(&self) -> bool {
-        self.packages.as_ref().is_some_and(|packages| is_classic(&packages.version))
     }
 
     pub fn units(&self, host: &Host) -> Vec<Unit> {
@@ -208,15 +194,11 @@ impl Site {
 
     /// Whether a unit runs another program than the one that is installed, or is about to be.
     pub fn is_outdated(&self, machine: &Machine, unit: &str) -> bool {
-        match machine.facts.running.get(unit) {
-            Some(is_replaced) => *is_replaced || self.lacks_packages(machine),
-            // On the way back, services start before the installation.
-            None => {
-                let loses_lines = machine.facts.files.keys().any(|name| self.is_too_new(machine, name));
-                let starts_early = self.goes_back() || (loses_lines && self.lacks_packages(machine));
-                starts_early && self.units(&machine.host).iter().any(|known| known.name == unit)
-            }
-        }
+        machine
+            .facts
+            .running
+            .get(unit)
+            .is_some_and(|is_replaced| *is_replaced || self.lacks_packages(machine))
     }
 
     pub fn differing(&self, machine: &Machine) -> Vec<&str> {
@@ -250,9 +232,9 @@ impl Site {
 
     /// The plan. There is no `deployment` if no member answers.
     pub fn plan(&self, deployment: Option<&Deployment>) -> Vec<Step<'_>> {
-        let mut steps = if self.goes_back() { self.way_back() } else { self.way_forward(deployment) };
+        let mut steps = self.changes(deployment);
         steps.retain(|step| match step {
-            Step::GoBack(members) | Step::Upgrade(members) => !members.is_empty(),
+            Step::Upgrade(members) => !members.is_empty(),
             Step::Install(machines) => !machines.is_empty(),
             _ => true,
         });
@@ -287,7 +269,7 @@ impl Site {
         let unscheduled = Vec::from_iter(
             self.machines.iter().filter(|it| takes_backups(it) && !it.facts.has_backup_choice),
         );
-        if !unscheduled.is_empty() && !self.goes_back() {
+        if !unscheduled.is_empty() {
             steps.push(Step::ScheduleBackups(unscheduled));
         }
         steps
@@ -301,30 +283,17 @@ impl Site {
         Step::Upgrade(self.members(|machine, unit| {
             // An agent restarts with its node, which is a replica then, so that the virtual IP is elsewhere.
             let has_old_agent = unit.file != SENTINEL && self.is_outdated(machine, AGENT_UNIT);
-            let is_taken_over = machine.is_classic(&unit.file) && !self.goes_back();
-            self.is_outdated(machine, &unit.name) || has_old_agent || is_taken_over
+            self.is_outdated(machine, &unit.name) || has_old_agent || machine.is_classic(&unit.file)
         }))
     }
 
-    /// Only the newer programs can export their state, so all members restart twice.
-    fn way_back(&self) -> Vec<Step<'_>> {
-        let due = self.members(|machine, unit| {
-            let file = machine.facts.settings(&unit.file);
-            file.is_declared() || file.iter().any(|(key, _)| key.is_since_0_3())
-        });
-        let starts =
-            self.machines.iter().filter(|it| !self.is_started(it)).map(|it| Step::Start(it, Vec::new()));
-        starts.chain([Step::GoBack(due), self.install(|_| true), self.upgrade()]).collect()
-    }
-
-    fn way_forward(&self, deployment: Option<&Deployment>) -> Vec<Step<'_>> {
+    fn changes(&self, deployment: Option<&Deployment>) -> Vec<Step<'_>> {
         let members = || deployment.into_iter().flat_map(Deployment::members);
         let on =
             |host: &Host| Vec::from_iter(members().filter(|member| member.host.parse() == Ok(host.address)));
         let (new, old): (Vec<_>, Vec<_>) =
             self.replicas_first(deployment).into_iter().partition(|machine| machine.facts.is_blank());
         let mut steps = Vec::from_iter((!self.adopted.is_empty()).then_some(Step::Adopt));
-        let mut before_install = Vec::new();
         // A host whose programs run gets new ones only when the host before it has started on them.
         let lacks_programs = |it: &Machine| it.facts.is_blank() || it.facts.version.is_empty();
         steps.push(self.install(lacks_programs));
@@ -335,16 +304,6 @@ impl Site {
         for machine in old {
             let mut names = self.differing(machine);
             names.retain(|name| !name.starts_with("tls/"));
-            // Once the older programs are installed, a member that crashes has to find a file that they can read.
-            let too_new = Vec::from_iter(names.extract_if(.., |name| self.is_too_new(machine, name)));
-            if !too_new.is_empty() {
-                let is_started = self.is_started(machine);
-                before_install.push(if is_started {
-                    Step::Reload(machine, too_new)
-                } else {
-                    Step::Start(machine, too_new)
-                });
-            }
             if !self.is_started(machine) {
                 steps.push(self.install(|it| it.host == machine.host && !lacks_programs(it)));
                 // The new files may be what a member needs in order to start. A classic one has to give up its state first.
@@ -367,7 +326,6 @@ impl Site {
                 reloads.push(Step::Reload(machine, names));
             }
         }
-        steps.splice(0..0, before_install);
         // Dead members hold up every other change. Those that work stay until their successors do.
         let works = |leaver: &&Leaver| {
             let members = on(&leaver.host);
@@ -429,9 +387,6 @@ impl Site {
             ),
             Step::Edit(line) => (*line).into(),
             Step::Shrink(shards) => format!("Move all slots to {shards} of the shards, so that each keeps a replica."),
-            Step::GoBack(members) => {
-                format!("Restart {}, in turns, on files that release 0.2 can use.", listed(members))
-            }
             Step::Install(machines) => format!(
                 "Install the packages {} on {}.",
                 self.packages.as_ref().map_or("", |packages| &packages.version),

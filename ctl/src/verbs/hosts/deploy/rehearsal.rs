@@ -18,18 +18,13 @@ impl Site {
     fn rehearsal(&self, machine: &Machine, state: &State) -> Result<Calls> {
         let mut calls = Calls::with_packages(self.packages_for(machine)?);
         calls.add("enter_copy", &[]);
-        // Release 0.2 gets the files that the members export, and not those of the folder.
-        if !self.goes_back() {
-            self.differing(machine)
-                .into_iter()
-                .for_each(|name| calls.place(name, &self.wanted(machine)[name]));
-            for unit in self.units(&machine.host) {
-                if unit.port.is_some() && !state.active.contains(&unit.name) {
-                    // The folders of these directives are made only for the start.
-                    calls.add("drop_from_copy", &["dir|logfile|unixsocket"]);
-                }
-                state.check(&unit, &mut calls);
+        self.differing(machine).into_iter().for_each(|name| calls.place(name, &self.wanted(machine)[name]));
+        for unit in self.units(&machine.host) {
+            if unit.port.is_some() && !state.active.contains(&unit.name) {
+                // The folders of these directives are made only for the start.
+                calls.add("drop_from_copy", &["dir|logfile|unixsocket"]);
             }
+            state.check(&unit, &mut calls);
         }
         let checks = calls.take_script();
 

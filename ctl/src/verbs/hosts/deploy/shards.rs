@@ -4,7 +4,6 @@
 //! `deploy` knows that from the placement before its steps, and deletes such a file.
 
 use redoubt_admin::Result;
-use redoubt_admin::cluster::Verb;
 use redoubt_admin::deployment::{Deployment, Mode, Node};
 use redoubt_admin::terminal::{joined, printable};
 
@@ -13,6 +12,7 @@ use super::plan::{Site, Step};
 use crate::folder::files;
 use crate::folder::seen::{Place, Placement, Seen};
 use crate::table::size;
+use crate::verbs::cluster::Verb;
 use crate::verbs::maintenance::settings::dangers::{is_nearly_full, used_bytes};
 use crate::verbs::maintenance::until_whole;
 
@@ -120,7 +120,7 @@ impl Run<'_> {
         super::refuse(self.site.lack_of_room(&now))?;
         let ids =
             Vec::from_iter(self.site.surplus_masters(&now).iter().filter_map(|it| Some(it.id?.to_string())));
-        self.ctl.cluster_verb(Verb::vacate(&now.master_of(0).member.address, ids))?;
+        Verb::vacate(&now.master_of(0).member.address, ids).run(self.ctl)?;
         until_whole(self.ctl, &["set-incomplete"], |_| None).map(drop)
     }
 

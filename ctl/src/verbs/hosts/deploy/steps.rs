@@ -1,18 +1,17 @@
 //! Takes the steps of a plan, with the actions of `host.sh` and with the verbs `add`, `drain`, `remove` and `restart`.
 
-use redoubt_admin::cluster::Verb;
 use redoubt_admin::deployment::{Deployment, Member};
 use redoubt_admin::terminal::{joined, printable};
 use redoubt_admin::{Result, error, printable_error};
 use redoubt_wire::slots::SLOT_COUNT;
 
+use super::Run;
 use super::calls::Calls;
 use super::plan::{self, Leaver, Machine, Step, Unit};
 use super::state::State;
-use super::{Run, network};
 use crate::folder::blueprint::Host;
 use crate::folder::files::{self, AGENT, CTL};
-use crate::folder::key::SINCE_0_3;
+use crate::verbs::cluster::Verb;
 use crate::verbs::hosts::{add, membership, remove};
 use crate::verbs::maintenance::{drain, handover, restart, until_whole};
 
@@ -23,7 +22,6 @@ impl Run<'_> {
             // The folder is written before the first step.
             Step::Adopt | Step::Edit(_) => Ok(()),
             Step::Shrink(_) => self.shrink(),
-            Step::GoBack(members) => self.go_back(members),
             Step::Install(machines) => {
                 self.install(machines).map_err(|why| self.take_back_early_installs(why))
             }
@@ -57,23 +55,11 @@ impl Run<'_> {
                 let now = until_whole(self.ctl, &[], |_| None)?;
                 handover::lower_sets(self.ctl, &now)?;
                 match plan::is_lopsided(&now) {
-                    true => self.ctl.cluster_verb(Verb::spread(&now.master_of(0).member.address)),
+                    true => Verb::spread(&now.master_of(0).member.address).run(self.ctl),
                     false => Ok(()),
                 }
             }
         }
-    }
-
-    fn go_back(&self, members: &[(&Machine, Unit)]) -> Result {
-        for machine in &self.site.machines {
-            if let Some(text) = network::with_interfaces(&machine.facts.files, &machine.facts) {
-                self.put(machine, &[(AGENT, &text)], &self.readers(machine, &[AGENT]))?;
-            }
-        }
-        self.restart(
-            |member| self.is_among(member, members),
-            |machine, unit| self.act(machine, &["go_back", &unit.name, &SINCE_0_3.join("|")]),
-        )
     }
 
     pub fn act(&self, machine: &Machine, action: &[&str]) -> Result {
@@ -126,9 +112,6 @@ impl Run<'_> {
     }
 
     pub fn copy(&self, machine: &Machine, names: &[&str]) -> Result {
-        if self.site.goes_back() {
-            return Ok(());
-        }
         let files =
             Vec::from_iter(names.iter().map(|name| (*name, self.site.wanted(machine)[*name].as_str())));
         self.put(machine, &files, &self.readers(machine, names))
@@ -241,7 +224,7 @@ impl Run<'_> {
             let (nodes, replicas) = site.folder.blueprint.first_cluster();
             let nodes = nodes.iter().map(|node| node.parse()).collect::<Result<_>>()?;
             let replicas = replicas.try_into().map_err(|_| error!("{replicas} replicas are too many."))?;
-            return ctl.cluster_verb(Verb::create(nodes, replicas));
+            return Verb::create(nodes, replicas).run(ctl);
         }
         let now = ctl.survey_until(|now| {
             let absent = now.members().find(|member| !member.answers() && member.address.port != 0)?;

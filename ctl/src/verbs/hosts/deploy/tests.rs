@@ -20,7 +20,6 @@ pub fn site(flags: &str) -> Site {
         leaving: Vec::new(),
         adopted: Vec::new(),
         edits: Vec::new(),
-        for_older_programs: BTreeMap::new(),
     };
     for host in site.folder.blueprint.hosts.clone() {
         let facts = Facts {
@@ -241,56 +240,22 @@ fn the_files_of_a_host_show_all_choices_of_init() {
 }
 
 #[test]
-fn the_way_back_takes_out_all_directives_that_the_manual_names() {
-    let rows = include_str!("../../../../../docs/upgrades.md")
-        .lines()
-        .filter(|line| ["| 0.3 |", "| 0.4 |", "| 0.5 |"].iter().any(|start| line.starts_with(start)));
-    for name in
-        rows.flat_map(|row| row.split('`').skip(1).step_by(2)).filter(|name| *name != "config-read-only")
-    {
-        assert!(crate::folder::key::SINCE_0_3.contains(&name), "{name}");
-    }
-}
-
-#[test]
-fn hosts_lose_the_newer_directives_before_they_go_back_to_0_3_and_get_them_after_an_upgrade() {
+fn hosts_with_a_release_before_0_5_are_sent_there_first_and_none_goes_back_to_one() {
     let packages = |version: &str| {
-        Some(Packages { folder: PathBuf::new(), version: version.into(), platforms: Default::default() })
+        let platforms = [Facts::default().platform].into();
+        Some(Packages { folder: "old".into(), version: version.into(), platforms })
     };
-    let mut site = Site { packages: packages("0.3.0"), ..site("sentinel") };
-    for own in [site.folder.hosts.get_mut("10.0.0.2").unwrap(), &mut site.machines[1].facts.files] {
-        own.insert("included.conf".into(), "hz 20\nreread-files-interval 60\n".into());
+    let mut site = site("sentinel");
+    site.machines[1].facts.version = "0.4.0".into();
+    for packages in [None, packages("0.6.0")] {
+        site.packages = packages;
+        assert!(site.objections().concat().contains("10.0.0.2 has release 0.4.0. Upgrade to 0.5 first"));
     }
-    site.machines[2].facts.running.remove("redoubt-node@6379");
-    assert!(site.fit_files_to_programs().unwrap().contains(
-        "lacks reread-files-interval and sentinel down-on-silent-host mymaster and sync-when-alone."
-    ));
-    assert_eq!(site.for_older_programs["10.0.0.2"]["included.conf"], "hz 20\n");
-    assert!(site.folder.hosts["10.0.0.1"][NODE].contains("sync-when-alone yes"));
-    let back = plan(&site);
-    assert!(back.rfind("write").unwrap() < back.find("Install").unwrap(), "{back}");
-    assert!(back.lines().any(|line| line.starts_with("Restart") && line.contains("10.0.0.3:6379")), "{back}");
-    site.machines[2].facts.running.insert("redoubt-node@6379".into(), false);
-
-    for machine in &mut site.machines {
-        machine.facts.files = site.for_older_programs[&machine.host.name].clone();
-        machine.facts.version = "0.3.0".into();
-        assert!(
-            !machine.facts.text(NODE).contains("sync-when")
-                && !machine.facts.text(NODE).contains("on disk before")
-        );
+    site.machines[1].facts.version = "0.5.0".into();
+    for (version, is_refused) in [("0.4.0", true), ("0.5.0", false), ("0.10.0", false)] {
+        site.packages = packages(version);
+        assert_eq!(site.objections().concat().contains("no further than 0.5"), is_refused, "{version}");
     }
-    (site.packages, site.for_older_programs) = (None, BTreeMap::new());
-    assert!(site.fit_files_to_programs().is_some());
-    assert!(!plan(&site).contains("write"), "{}", plan(&site));
-
-    (site.packages, site.for_older_programs) = (packages("0.5.0"), BTreeMap::new());
-    assert_eq!(site.fit_files_to_programs(), None);
-    let forward = plan(&site);
-    assert!(
-        forward.find("Restart").unwrap() < forward.find("(sync-when-alone: (none) -> yes)").unwrap(),
-        "{forward}"
-    );
 }
 
 /// A folder of `init` that stays on disk.

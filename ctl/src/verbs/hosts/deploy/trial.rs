@@ -139,13 +139,9 @@ impl Run<'_> {
             })
             .map_err(|why| self.take_back_early_installs(why))?;
         }
-        // Release 0.2 cannot read a file that is taken over, so this waits until its programs are not needed any more.
         let is_classic =
             |member: &Member| site.place_of(member).is_some_and(|(it, unit)| it.is_classic(&unit.file));
-        self.restart(
-            |member| is_classic(member) && !site.goes_back(),
-            |machine, unit| self.act(machine, &["take_over", &unit.name]),
-        )
+        self.restart(is_classic, |machine, unit| self.act(machine, &["take_over", &unit.name]))
     }
 
     /// Copies files and reloads, and restarts the host's members if a setting needs that.

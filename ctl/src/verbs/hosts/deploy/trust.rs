@@ -17,7 +17,7 @@ impl Site {
         let has_new = |it: &Machine| {
             it.facts.is_blank() || self.differing(it).iter().any(|name| name.starts_with("tls/"))
         };
-        if self.goes_back() || !self.machines.iter().any(has_new) {
+        if !self.machines.iter().any(has_new) {
             return Vec::new();
         }
         // Most hosts trust the same authorities, so one of them stands for all.

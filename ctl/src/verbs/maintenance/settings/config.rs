@@ -340,9 +340,9 @@ fn set(ctl: &Ctl, deployment: &Deployment, args: &Set) -> Result {
 
 /// Fails unless all members know of sites, and all masters are at this one.
 fn check_site(deployment: &Deployment, site: &str) -> Result {
-    if let Some(old) = deployment.members().find(|member| !member.knows_sites()) {
+    if let Some(other) = deployment.members().find(|member| !member.is_redoubt()) {
         return Err(printable_error!(
-            "{old} does not answer, or is older than release 0.5. Start or upgrade it first."
+            "{other} does not answer, or does not run Redoubt. Start or replace it first."
         ));
     }
     match deployment.serving().find(|master| master.member.site().name() != site) {

@@ -294,50 +294,31 @@ fn an_older_folder_gains_the_lines_of_init_and_keeps_its_own() {
     for own in site.folder.hosts.values_mut() {
         let before = own[NODE].clone();
         files::edit(own, NODE, |file| {
-            ["save", "disable-thp", "sync-when-alone"]
+            ["runtime-dir", "recover-after-power-cut", "sync-when-alone"]
                 .into_iter()
                 .for_each(|name| file.replace(&name.into(), []));
             file.drop_emptied_paragraphs(&before);
         });
     }
     let older = site.folder.hosts.clone();
-    append(site.folder.hosts.get_mut("10.0.0.2").unwrap(), NODE, "save 60 1\n# disable-thp no");
+    append(
+        site.folder.hosts.get_mut("10.0.0.2").unwrap(),
+        NODE,
+        "recover-after-power-cut no\n# sync-when-alone yes",
+    );
     assert!(site.news().contains(&"    sync-when-alone yes".into()));
     site.add_new_lines();
     let changed =
         |at: usize| changes::of_file(NODE, &site.machines[at].facts.files, site.wanted(&site.machines[at]));
     assert_eq!(
         [changed(0), changed(1)],
-        [NODE, "node-6379.conf (disable-thp: no -> (none), save: \"\" -> 60 1)"]
+        [NODE, "node-6379.conf (recover-after-power-cut: yes -> no, sync-when-alone: yes -> (none))"]
     );
     assert!(site.news().is_empty());
 
     site.folder.hosts = older;
     in_folder(&mut site, NODE, "appendonly no");
-    site.add_new_lines();
-    assert_eq!(site.edits[1], "Add `disable-thp no` to the folder's files.");
-}
-
-#[test]
-fn an_older_folder_loses_the_limit_for_lua_unless_its_operator_chose_it() {
-    let mut site = site("sentinel");
-    site.folder.blueprint.maxmemory = Some(614 << 20);
-    let comment = "# Scripts have this memory besides, and fail beyond it (docs/configuration.md).";
-    let added = [
-        format!("\n{comment}\nlua-memory-limit 38mb"),
-        format!("\n{comment}\nlua-memory-limit 99mb"),
-        "\nlua-memory-limit 38mb".into(),
-    ];
-    for (own, lines) in site.folder.hosts.values_mut().zip(&added) {
-        let policy = "maxmemory-policy noeviction\n";
-        own.insert(NODE.into(), own[NODE].replace(policy, &format!("{policy}{lines}\n")));
-    }
-    assert!(site.news()[0].contains("no longer writes `lua-memory-limit 38mb`"));
-    site.add_new_lines();
-    let texts = Vec::from_iter(site.folder.hosts.values().map(|own| &own[NODE]));
-    assert!(!texts[0].contains("lua-memory-limit") && !texts[0].contains(comment), "{}", texts[0]);
-    assert!(texts[1].contains(&added[1]) && texts[2].contains(&added[2]));
-    assert!(site.news().is_empty());
+    assert!(site.news().is_empty(), "these lines need an append-only file");
 }
 
 #[test]

@@ -2,7 +2,6 @@
 
 use super::{HOSTS, contents, init};
 use crate::folder::files::{self, SENTINEL};
-use crate::folder::key::Key;
 use crate::folder::{Folder, adopt};
 
 const NODE: &str = "node-6379.conf";
@@ -52,7 +51,7 @@ fn simple_logins_only_add_lines_and_do_so_once() {
     assert!(before.iter().all(|(name, text)| after[name].starts_with(text)));
     for (name, count) in [(NODE, 1), (SENTINEL, 2)] {
         let added = files::settings(&before, name).differences(&files::settings(&after, name));
-        assert_eq!(added.into_iter().filter(Key::is_since_0_4).count(), count);
+        assert_eq!(added.into_iter().filter(|key| key.name.ends_with("-user")).count(), count);
     }
     init(scratch.path(), "--change @ --simple-login").unwrap();
     assert_eq!(host(), after);

@@ -14,12 +14,12 @@ use super::note::Note;
 use super::shares::Move;
 use super::survey::Survey;
 use super::{atomic, by_keys, check, fix};
-use crate::{Admin, Result, error};
+use redoubt_admin::{Admin, Result, error};
 
 /// Returns the survey of a healthy cluster in which no slot is moving, and the note of an interrupted run. `when` is as
 /// for [`check::demand_health`].
 pub(super) fn prepare(admin: &Admin, entry: &Entry, how: &Moving, when: &str) -> Result<(Survey, Note)> {
-    let mut survey = admin.survey(&entry.address(admin)?)?;
+    let mut survey = Survey::take(admin, &entry.address(admin)?)?;
     let note = Note::find(&survey)?;
     if !admin.dry_run && survey.absent_with_keys().next().is_none() {
         fix::wait_for_migrations(admin, &mut survey)?;
@@ -28,7 +28,7 @@ pub(super) fn prepare(admin: &Admin, entry: &Entry, how: &Moving, when: &str) ->
             let open = survey.open_slots().common(&note.slots());
             let choices = fix::Choices { keys: &how.keys, undo: false, merged: SlotSet::default() };
             fix::close_slots(admin, &mut survey, &open, &choices)?;
-            admin.settle(&mut survey)?;
+            survey.settle(admin)?;
         }
     }
     check::demand_health(admin, &mut survey, when)?;
@@ -75,16 +75,16 @@ impl<'a> Plan<'a> {
     pub fn carry_out(&self, admin: &Admin, survey: &mut Survey, request: String) -> Result {
         let all: SlotSet = self.moves.iter().flat_map(|(step, _)| step.slots.iter()).collect();
         let kept = Note { request, ranges: all.ranges() }.keep(admin, survey)?;
-        admin.until_up(survey)?;
+        survey.until_up(admin)?;
         let (start, bar) = (Instant::now(), admin.out.progress(all.len() as u64, "slots"));
         for (step, is_atomic) in &self.moves {
-            crate::deployment::lease::check()?;
+            redoubt_admin::deployment::lease::check()?;
             self.carry(admin, survey, step, *is_atomic, &bar).map_err(|error| {
                 format!("{error}\nWhen that is fixed, run this again to go on, or `redoubtctl cluster fix` to stop here.")
             })?;
         }
         drop(bar);
-        admin.settle(survey)?;
+        survey.settle(admin)?;
         kept.map_or(Ok(()), |kept| kept.remove())?;
         check::record_nodes(admin, survey);
         admin.out.say(format_args!(
@@ -121,7 +121,7 @@ impl<'a> Plan<'a> {
             })?;
         }
         // The next target must know this target's new epoch, or it may pick the same one.
-        admin.settle(survey)?;
+        survey.settle(admin)?;
         if let Some(slot) = step.slots.without(&survey.nodes[step.to].me.slots).iter().next() {
             return Err(error!("Slot {slot} did not move {way}. See the logs of both nodes."));
         }

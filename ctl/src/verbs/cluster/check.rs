@@ -13,12 +13,12 @@ use super::atomic;
 use super::hosts::Layout;
 use super::survey::{Node, Survey};
 use super::verdict::{self, Verdict};
-use crate::deployment::findings::{Finding, Gravity};
-use crate::deployment::replica::Flaw;
-use crate::link::migrations;
-use crate::link::nodes::ranges_text;
-use crate::terminal::{joined, printable};
-use crate::{Admin, Error, Result};
+use redoubt_admin::deployment::findings::{Finding, Gravity};
+use redoubt_admin::deployment::replica::Flaw;
+use redoubt_admin::link::migrations;
+use redoubt_admin::link::nodes::ranges_text;
+use redoubt_admin::terminal::{joined, printable};
+use redoubt_admin::{Admin, Error, Result};
 
 /// The findings for which the check has lines of its own, and the one about rights that it does without.
 const WORDED_ELSEWHERE: [&str; 9] = [
@@ -46,7 +46,7 @@ pub(super) enum Demand {
 }
 
 pub(super) fn run(admin: &Admin, args: &Check) -> Result {
-    let mut survey = admin.survey(&args.entry.address(admin)?)?;
+    let mut survey = Survey::take(admin, &args.entry.address(admin)?)?;
     info(admin, &survey)?;
     match first_unmet(admin, &mut survey, Demand::Replicas, args.search_owners)? {
         None => Ok(()),
@@ -268,7 +268,7 @@ pub(super) fn layout_of(survey: &Survey, is_chosen: impl Fn(usize) -> bool) -> L
         }
     });
     if zones.iter().any(|zone| !zone.is_empty())
-        && nodes.iter().any(|node| node.has_setting(crate::deployment::MIGRATION, "no"))
+        && nodes.iter().any(|node| node.has_setting(redoubt_admin::deployment::MIGRATION, "no"))
     {
         zones.fill(String::new());
     }

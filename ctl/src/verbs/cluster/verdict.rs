@@ -6,13 +6,13 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use super::survey::Survey;
-use crate::deployment::findings::Finding;
-use crate::deployment::replica::Flaw;
-use crate::deployment::{Deployment, Node};
-use crate::link::Address;
-use crate::pauses::Pauses;
-use crate::terminal::{joined, printable};
-use crate::{Admin, Result};
+use redoubt_admin::deployment::findings::Finding;
+use redoubt_admin::deployment::replica::Flaw;
+use redoubt_admin::deployment::{Deployment, Node};
+use redoubt_admin::link::Address;
+use redoubt_admin::pauses::Pauses;
+use redoubt_admin::terminal::{joined, printable};
+use redoubt_admin::{Admin, Result};
 
 /// The time that a replica gets to connect, which it tries once a second, and that a master gets to end a pause.
 const TIME_TO_PASS: Duration = Duration::from_secs(3);

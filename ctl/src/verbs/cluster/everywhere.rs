@@ -7,15 +7,16 @@ use redoubt_wire::resp::value::Value;
 use serde_json::json;
 
 use super::args::{Call, SetTimeout};
-use crate::link::text;
-use crate::terminal::joined;
-use crate::{Admin, Result, error};
+use super::survey::Survey;
+use redoubt_admin::link::text;
+use redoubt_admin::terminal::joined;
+use redoubt_admin::{Admin, Result, error};
 
 const MIN_NODE_TIMEOUT_MS: u64 = 100;
 
 /// Runs the command on every node. An error reply is not a failure: a command with a key gets MOVED from most nodes.
 pub(super) fn call(admin: &Admin, args: &Call) -> Result {
-    let survey = admin.survey(&args.entry)?;
+    let survey = Survey::take(admin, &args.entry)?;
     let is_meant = |is_master: bool| if is_master { !args.only_replicas } else { !args.only_masters };
     admin
         .out
@@ -48,7 +49,7 @@ pub(super) fn set_timeout(admin: &Admin, args: &SetTimeout) -> Result {
             "Setting a node timeout of less than {MIN_NODE_TIMEOUT_MS} milliseconds is a bad idea."
         ));
     }
-    let survey = admin.survey(&args.entry)?;
+    let survey = Survey::take(admin, &args.entry)?;
     admin.out.say(">>> Reconfiguring node timeout in every cluster node...");
     if admin.stops_here() {
         return Ok(());

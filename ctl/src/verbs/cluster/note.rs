@@ -12,7 +12,7 @@ use redoubt_wire::slots::SLOT_COUNT;
 use serde::{Deserialize, Serialize};
 
 use super::survey::Survey;
-use crate::{Admin, Result, error};
+use redoubt_admin::{Admin, Result, error};
 
 /// The plan of a `reshard` or `rebalance` run, as recorded on disk.
 #[derive(Default, Serialize, Deserialize)]

@@ -13,15 +13,16 @@ use super::args::Import;
 use super::by_keys::{Carrier, way_for_migrate};
 use super::check;
 use super::functions::Delivery;
-use crate::deployment::Deployment;
-use crate::link::{Batch, Link};
-use crate::terminal::joined;
-use crate::transfer::fit::TRIAL_KEY;
-use crate::transfer::now_ms;
-use crate::transfer::packer::Packer;
-use crate::transfer::send::{Existing, Sender, takes_pieces};
-use crate::transfer::spool::{Extent, Spool};
-use crate::{Admin, Kind, Result, error};
+use super::survey::Survey;
+use redoubt_admin::deployment::Deployment;
+use redoubt_admin::link::{Batch, Link};
+use redoubt_admin::terminal::joined;
+use redoubt_admin::transfer::fit::TRIAL_KEY;
+use redoubt_admin::transfer::now_ms;
+use redoubt_admin::transfer::packer::Packer;
+use redoubt_admin::transfer::send::{Existing, Sender, takes_pieces};
+use redoubt_admin::transfer::spool::{Extent, Spool};
+use redoubt_admin::{Admin, Kind, Result, error};
 
 /// A value that takes more memory than this on the source goes in pieces.
 const LARGE_BYTES: i64 = 512 << 10;
@@ -29,7 +30,7 @@ const LARGE_BYTES: i64 = 512 << 10;
 pub(super) fn run(admin: &Admin, args: &Import) -> Result {
     let (out, entry) = (&admin.out, args.entry.address(admin)?);
     out.say(format_args!(">>> Importing data from {} to cluster {entry}", args.from));
-    let mut survey = admin.survey(&entry)?;
+    let mut survey = Survey::take(admin, &entry)?;
     check::demand_health(admin, &mut survey, "before importing")?;
     let login = out.login(args.from_user.clone(), args.from_pass.clone(), args.from_askpass)?;
     let tls = admin.tls.as_ref().filter(|_| !args.from_plain);
@@ -79,12 +80,12 @@ pub(super) fn run(admin: &Admin, args: &Import) -> Result {
     if !args.copy && total > 0 {
         out.confirm(&format!("Delete the keys from {} as they move? (type 'yes' to accept): ", args.from))?;
     }
-    admin.until_up(&survey)?;
+    survey.until_up(admin)?;
     functions.iter().try_for_each(|functions| functions.carry_out(admin))?;
     let bar = out.progress(total, "keys");
     let (deployment, mut cursor, mut cuts) = (survey.deployment()?, Some("0".to_owned()), None);
     while let Some(from) = cursor {
-        crate::deployment::lease::check()?;
+        redoubt_admin::deployment::lease::check()?;
         let (next, keys) = source.scan(&from)?;
         cursor = next;
         let mut by_owner = vec![Vec::new(); survey.nodes.len()];

@@ -4,10 +4,10 @@ use redoubt_cluster::migration::AWAITS_STANDBY;
 use redoubt_wire::slot_set::SlotSet;
 
 use super::survey::{Node, Survey};
-use crate::link::is_error;
-use crate::link::migrations::{Job, list, refusal, running};
-use crate::terminal::joined;
-use crate::{Admin, Result, error};
+use redoubt_admin::link::is_error;
+use redoubt_admin::link::migrations::{Job, list, refusal, running};
+use redoubt_admin::terminal::joined;
+use redoubt_admin::{Admin, Result, error};
 
 /// Whether both nodes support CLUSTER MIGRATESLOTS and run the same server software. Implementations share the command,
 /// but not the protocol between the nodes.

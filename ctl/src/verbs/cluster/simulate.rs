@@ -3,7 +3,7 @@
 use redoubt_cluster::scale::{self, Figures};
 
 use super::args::Simulate;
-use crate::{Admin, Result};
+use redoubt_admin::{Admin, Result};
 
 pub(super) fn run(admin: &Admin, args: &Simulate) -> Result {
     let out = &admin.out;

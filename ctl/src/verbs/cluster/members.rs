@@ -6,16 +6,16 @@ use super::args::{AddNode, DelNode};
 use super::functions::Delivery;
 use super::survey::{Node, Survey, name_of};
 use super::{check, create};
-use crate::deployment::field;
-use crate::interrupt::Careful;
-use crate::link::{fields, is_error, migrations};
-use crate::{Admin, Result, error};
+use redoubt_admin::deployment::field;
+use redoubt_admin::interrupt::Careful;
+use redoubt_admin::link::{fields, is_error, migrations};
+use redoubt_admin::{Admin, Result, error};
 
 pub(super) fn add(admin: &Admin, args: &AddNode) -> Result {
     let out = &admin.out;
     out.say(format_args!(">>> Adding node {} to cluster {}", args.new, args.entry));
     let new = Node::open(admin, &args.new)?;
-    let mut survey = admin.survey(&args.entry)?;
+    let mut survey = Survey::take(admin, &args.entry)?;
     if new == survey.nodes[0] {
         return Err(error!("{new} is named twice. Name the new node first, then a node of the cluster."));
     }
@@ -44,13 +44,13 @@ pub(super) fn add(admin: &Admin, args: &AddNode) -> Result {
     out.say(format_args!(">>> Send CLUSTER MEET to node {new} to make it join the cluster."));
     let place = survey.nodes.len();
     survey.nodes.push(new);
-    admin.join(&mut survey)?;
+    survey.join(admin)?;
     if let Some(master) = master.and_then(|id| survey.get(id)) {
         out.say(format_args!(">>> Configure node as replica of {master}."));
         survey.nodes[place].replicate(master.me.id)?;
-        admin.settle(&mut survey)?;
+        survey.settle(admin)?;
     }
-    admin.until_up(&survey)?;
+    survey.until_up(admin)?;
     if master.is_none() {
         // Slots can move to a master that asks for an in-sync set only once it has that.
         create::until_set_is_whole(admin, &survey.nodes[place], 0)?;
@@ -99,7 +99,7 @@ fn plan_functions<'a>(admin: &Admin, survey: &'a Survey, new: &'a Node) -> Resul
 pub(super) fn delete(admin: &Admin, args: &DelNode) -> Result {
     let out = &admin.out;
     out.say(format_args!(">>> Removing node {} from cluster {}", args.id, args.entry));
-    let mut survey = admin.survey(&args.entry)?;
+    let mut survey = Survey::take(admin, &args.entry)?;
     let id = removable(&survey, &args.id)?;
     refuse_to_lose_keys(&survey, id)?;
     out.record("removed", id.as_str());

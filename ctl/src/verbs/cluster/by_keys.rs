@@ -10,10 +10,10 @@ use redoubt_wire::slot_set::SlotSet;
 
 use super::args::Keys;
 use super::survey::{Node, Survey};
-use crate::link::info::Role;
-use crate::link::{Address, Link, is_error, named, strings, text};
-use crate::terminal::joined;
-use crate::{Admin, Error, Result, error};
+use redoubt_admin::link::info::Role;
+use redoubt_admin::link::{Address, Link, is_error, named, strings, text};
+use redoubt_admin::terminal::joined;
+use redoubt_admin::{Admin, Error, Result, error};
 
 /// Small slots are opened in groups, because each step makes nodes write `nodes.conf`. An open slot costs clients
 /// redirections, so a group is limited to this many slots or keys.
@@ -43,7 +43,7 @@ pub(super) fn move_slots(
     let carrier = Carrier::between(admin, keys, source, target)?;
     let mut counts = source.count_keys(slots)?.into_iter().peekable();
     while let Some((first, mut held)) = counts.next() {
-        crate::deployment::lease::check()?;
+        redoubt_admin::deployment::lease::check()?;
         let mut group = vec![first];
         while let Some((slot, more)) =
             counts.next_if(|(_, more)| group.len() < GROUP_SLOTS && held + more <= GROUP_KEYS)
@@ -100,7 +100,7 @@ impl<'a> Carrier<'a> {
     fn empty_database(&self, db: u32, slots: &[u16]) -> Result {
         let mut left = slots.to_vec();
         while !left.is_empty() {
-            crate::deployment::lease::check()?;
+            redoubt_admin::deployment::lease::check()?;
             let ask = left.iter().map(|slot| format!("CLUSTER GETKEYSINSLOT {slot} {}", self.keys.pipeline));
             let replies = self.source.call_all(&ask.collect())?;
             for (slot, reply) in std::mem::take(&mut left).into_iter().zip(&replies) {

@@ -16,9 +16,9 @@ use super::functions::Delivery;
 use super::note::Note;
 use super::survey::{Node, Survey};
 use super::{atomic, check, strays};
-use crate::link::nodes::ranges_text;
-use crate::terminal::joined;
-use crate::{Admin, Error, Result, error};
+use redoubt_admin::link::nodes::ranges_text;
+use redoubt_admin::terminal::joined;
+use redoubt_admin::{Admin, Error, Result, error};
 
 /// The problem and the fix to print for unowned slots whose keys are on no, one, or several masters.
 const UNCOVERED: [(&str, &str); 3] = [
@@ -37,7 +37,7 @@ pub(super) struct Choices<'a> {
 }
 
 pub(super) fn run(admin: &Admin, args: &Fix) -> Result {
-    let mut survey = admin.survey(&args.check.entry.address(admin)?)?;
+    let mut survey = Survey::take(admin, &args.check.entry.address(admin)?)?;
     // Fail if a reshard is running: the slots that it has open need no repair.
     Note::find(&survey)?;
     if !admin.dry_run {
@@ -64,8 +64,8 @@ pub(super) fn run(admin: &Admin, args: &Fix) -> Result {
         return Ok(());
     }
     correct_views(admin, &survey)?;
-    admin.settle(&mut survey)?;
-    admin.until_up(&survey)?;
+    survey.settle(admin)?;
+    survey.until_up(admin)?;
     match check::first_unmet(admin, &mut survey, Demand::Service, args.check.search_owners)? {
         Some(_) => Err(check::please_fix("by hand: these are left")),
         None => Ok(()),
@@ -78,7 +78,7 @@ pub(super) fn wait_for_migrations(admin: &Admin, survey: &mut Survey) -> Result 
         survey.masters().map(|node| atomic::wait_for_all(admin, survey, node)).collect::<Result<Vec<_>>>()?;
     survey.refresh()?;
     // Nodes may disagree while slots are open, so wait for agreement only if none is.
-    if waited.contains(&true) && survey.open_slots().is_empty() { admin.settle(survey) } else { Ok(()) }
+    if waited.contains(&true) && survey.open_slots().is_empty() { survey.settle(admin) } else { Ok(()) }
 }
 
 fn refuse_without_masters(survey: &Survey, args: &Fix) -> Result {
@@ -194,7 +194,7 @@ pub(super) fn close_slots(
 ) -> Result {
     if !slots.is_empty() && !admin.dry_run {
         tell_owners(survey)?;
-        survey.masters().try_for_each(|node| admin.until_serving(node))?;
+        survey.masters().try_for_each(|node| node.until_serving(admin))?;
     }
     // Set strays aside before any key moves: the number of keys that a node has received shows whether its strays are
     // current.

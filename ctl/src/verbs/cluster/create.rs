@@ -12,10 +12,10 @@ use super::args::Create;
 use super::hosts::Layout;
 use super::survey::{Node, Survey};
 use super::{check, shares};
-use crate::deployment::field;
-use crate::link::fields;
-use crate::terminal::joined;
-use crate::{Admin, Error, Result, error};
+use redoubt_admin::deployment::field;
+use redoubt_admin::link::fields;
+use redoubt_admin::terminal::joined;
+use redoubt_admin::{Admin, Error, Result, error};
 
 /// The minimum number of masters. With fewer, the survivors of a failure are not a majority. In-sync sets need as many
 /// nodes for their seats, of any role.
@@ -142,14 +142,14 @@ fn build(admin: &Admin, survey: &mut Survey, parts: &[Part]) -> Result {
         node.link.try_call(format!("CLUSTER SET-CONFIG-EPOCH {}", at + 1))?;
     }
     admin.out.say(">>> Sending CLUSTER MEET messages to join the cluster");
-    admin.join(survey)?;
+    survey.join(admin)?;
     for (node, part) in survey.nodes.iter().zip(parts) {
         if let Some(master) = part.master {
             node.replicate(master)?;
         }
     }
-    admin.settle(survey)?;
-    admin.until_up(survey)?;
+    survey.settle(admin)?;
+    survey.until_up(admin)?;
     survey.masters().try_for_each(|master| {
         until_set_is_whole(
             admin,

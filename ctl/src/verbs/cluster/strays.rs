@@ -13,11 +13,11 @@ use redoubt_persist::rdb::{Head, KeyMeta, RdbWriter, ReadOptions, ValueLimits, W
 use redoubt_wire::slot_set::SlotSet;
 
 use super::survey::{Node, Survey};
-use crate::link::nodes::ranges_text;
-use crate::link::{Batch, strings};
-use crate::transfer::backup::{Entry, Summary, cannot_write, create, make_folder, partial, publish};
-use crate::transfer::now_ms;
-use crate::{Admin, Result};
+use redoubt_admin::link::nodes::ranges_text;
+use redoubt_admin::link::{Batch, strings};
+use redoubt_admin::transfer::backup::{Entry, Summary, cannot_write, create, make_folder, partial, publish};
+use redoubt_admin::transfer::now_ms;
+use redoubt_admin::{Admin, Result};
 
 /// The number of keys that one round trip reads or deletes.
 const KEYS_PER_BATCH: usize = 100;

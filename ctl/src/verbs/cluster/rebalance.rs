@@ -8,9 +8,9 @@ use super::hosts::Layout;
 use super::survey::{Node, Survey};
 use super::transfer::{self, Plan};
 use super::{check, create, shares};
-use crate::deployment::field;
-use crate::link::fields;
-use crate::{Admin, Error, Result};
+use redoubt_admin::deployment::field;
+use redoubt_admin::link::fields;
+use redoubt_admin::{Admin, Error, Result};
 
 const REQUEST: &str = "rebalance";
 
@@ -85,7 +85,7 @@ fn spread(admin: &Admin, survey: &mut Survey) -> Result {
             if announce(admin, &mut steps, format!("Failing over to {}", survey.nodes[replica])) {
                 let former = survey.nodes[replica].me.master;
                 promote(admin, &mut survey.nodes[replica])?;
-                admin.settle(survey)?;
+                survey.settle(admin)?;
                 if let Some(former) = former.and_then(|id| survey.get(id)) {
                     admin.until_copied(&former.link)?;
                 }
@@ -150,7 +150,7 @@ fn part_replicas(
         }
     }
     changed.into_iter().try_for_each(|replica| admin.until_copied(&replica.link))?;
-    admin.settle(survey).map(|()| true)
+    survey.settle(admin).map(|()| true)
 }
 
 /// Prints a step, and adds it to `steps`. Returns whether it is to be taken.

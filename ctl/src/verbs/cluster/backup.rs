@@ -1,18 +1,18 @@
-//! `backup`: a [backup](crate::transfer::backup) of a cluster, straight into the directory that the user names.
+//! `backup`: a [backup](redoubt_admin::transfer::backup) of a cluster, straight into the directory that the user names.
 
 use std::time::Duration;
 
 use super::args::Backup;
 use super::check::{self, Demand};
 use super::survey::Survey;
-use crate::transfer::backup::room::Room;
-use crate::transfer::backup::take::{Order, take};
-use crate::transfer::backup::{Entry, TABLE, files_of, share_a_node, table_in};
-use crate::{Admin, Result, error};
+use redoubt_admin::transfer::backup::room::Room;
+use redoubt_admin::transfer::backup::take::{Order, take};
+use redoubt_admin::transfer::backup::{Entry, TABLE, files_of, share_a_node, table_in};
+use redoubt_admin::{Admin, Result, error};
 
 pub(super) fn run(admin: &Admin, args: &Backup) -> Result {
     let (out, directory) = (&admin.out, &args.directory);
-    let mut survey = admin.survey(&args.entry)?;
+    let mut survey = Survey::take(admin, &args.entry)?;
     let healthy = check::first_unmet(admin, &mut survey, Demand::Slots, false)?.is_none();
     if let Some(node) = survey.absent_with_keys().next() {
         return Err(error!("The backup would lack the keys of {node}. Start that master, or fail it over."));

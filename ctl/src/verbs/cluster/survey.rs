@@ -11,11 +11,11 @@ use redoubt_cluster::message::Flags;
 use redoubt_cluster::nodes_conf::NodeLine;
 use redoubt_wire::slot_set::SlotSet;
 
-use crate::deployment::{Deployment, field, probe, shards};
-use crate::link::info::Health;
-use crate::link::nodes::{Seen, look};
-use crate::link::{Address, Batch, Link, fields, items, text};
-use crate::{Admin, Result, error};
+use redoubt_admin::deployment::{Deployment, field, probe, shards};
+use redoubt_admin::link::info::Health;
+use redoubt_admin::link::nodes::{Seen, look};
+use redoubt_admin::link::{Address, Batch, Link, fields, items, text};
+use redoubt_admin::{Admin, Result, error};
 
 /// A cluster node that answers our queries.
 pub(super) struct Node {
@@ -141,11 +141,19 @@ impl Node {
     }
 
     /// The error message for a node that cannot join a cluster because it is not empty.
-    pub fn not_empty(&self) -> crate::Error {
+    pub fn not_empty(&self) -> redoubt_admin::Error {
         error!(
             "Node {self} is not empty. Either the node already knows other nodes (check with CLUSTER NODES) or contains some key in \
              database 0.\nIf its data and its slots may go, FLUSHALL and CLUSTER RESET empty it."
         )
+    }
+
+    /// Waits until the node serves clients.
+    pub(super) fn until_serving(&self, admin: &Admin) -> Result {
+        admin.wait(|| {
+            let is_down = self.link.info("CLUSTER INFO")?.cluster_state != Health::Good;
+            Ok(is_down.then(|| format!("the cluster is down for {self}. See its CLUSTER NODES.")))
+        })
     }
 }
 
@@ -165,7 +173,7 @@ impl PartialEq for Node {
 pub(super) struct Absent {
     pub id: NodeId,
     pub address: Address,
-    why: crate::Error,
+    why: redoubt_admin::Error,
     pub is_master: bool,
     /// The absent member owns slots that no other master claims.
     pub has_slots: bool,
@@ -190,9 +198,9 @@ pub(super) struct Survey {
     pub absent: Vec<Absent>,
 }
 
-impl Admin {
-    pub(super) fn survey(&self, entry: &Address) -> Result<Survey> {
-        let entry = Node::open(self, entry)?;
+impl Survey {
+    pub(super) fn take(admin: &Admin, entry: &Address) -> Result<Survey> {
+        let entry = Node::open(admin, entry)?;
         let mut others: Vec<_> = entry.view.iter().filter(|(id, _)| **id != entry.me.id).collect();
         others.sort_by_key(|(_, seen)| (&seen.address.host, seen.address.port));
         let (mut nodes, mut absent) = (Vec::new(), Vec::new());
@@ -202,21 +210,21 @@ impl Admin {
                 (true, false) => Err(error!("{address} has failed, says {entry}.")),
                 (true, true) => Err(error!("It has failed and has no address, says {entry}.")),
                 (false, true) => Err(error!("{entry} knows no address of it.")),
-                (false, false) => Node::open(self, &address),
+                (false, false) => Node::open(admin, &address),
             };
             match found {
                 Ok(node) if node.me.id == id => nodes.push(node),
                 other => {
                     let why =
                         other.err().unwrap_or_else(|| format!("Another node answers at {address}.").into());
-                    self.out.say(format_args!("*** Node {id} is left out. {why}"));
+                    admin.out.say(format_args!("*** Node {id} is left out. {why}"));
                     let is_master = seen.master.is_none();
                     absent.push(Absent { id, address, why, is_master, has_slots: false, successor: None });
                 }
             }
         }
         nodes.insert(0, entry);
-        self.out.record("unreachable", absent.iter().map(|node| node.id.as_str()).collect::<Vec<_>>());
+        admin.out.record("unreachable", absent.iter().map(|node| node.id.as_str()).collect::<Vec<_>>());
         let mut survey = Survey { nodes, absent };
         let uncovered = survey.uncovered_slots();
         for at in 0..survey.absent.len() {
@@ -231,45 +239,36 @@ impl Admin {
     }
 
     /// Waits until every node knows the role and the slots of every other one.
-    pub(super) fn settle(&self, survey: &mut Survey) -> Result {
-        self.wait(|| survey.refresh().map(|()| survey.lacking_news()))
+    pub(super) fn settle(&mut self, admin: &Admin) -> Result {
+        admin.wait(|| self.refresh().map(|()| self.lacking_news()))
     }
 
     /// Introduces all nodes to the first one, and waits until they agree. Nodes do not retry a handshake that timed
     /// out, so this function does.
-    pub(super) fn join(&self, survey: &mut Survey) -> Result {
-        self.out.say("Waiting for the cluster to join");
+    pub(super) fn join(&mut self, admin: &Admin) -> Result {
+        admin.out.say("Waiting for the cluster to join");
         let (start, mut due) = (Instant::now(), Duration::ZERO);
-        self.wait(|| {
-            survey.refresh()?;
+        admin.wait(|| {
+            self.refresh()?;
             if start.elapsed() >= due {
-                for node in &survey.nodes[1..] {
-                    node.meet(&survey.nodes[0])?;
+                for node in &self.nodes[1..] {
+                    node.meet(&self.nodes[0])?;
                     // A node that cannot prove the password on the bus joins only if a member calls it.
                     if !due.is_zero() {
-                        survey.nodes[0].meet(node)?;
+                        self.nodes[0].meet(node)?;
                     }
                 }
                 due = due * 2 + Duration::from_secs(2);
             }
-            Ok(survey.lacking_news())
+            Ok(self.lacking_news())
         })
     }
 
     /// Waits until every node serves clients.
-    pub(super) fn until_up(&self, survey: &Survey) -> Result {
-        survey.nodes.iter().try_for_each(|node| self.until_serving(node))
+    pub(super) fn until_up(&self, admin: &Admin) -> Result {
+        self.nodes.iter().try_for_each(|node| node.until_serving(admin))
     }
 
-    pub(super) fn until_serving(&self, node: &Node) -> Result {
-        self.wait(|| {
-            let is_down = node.link.info("CLUSTER INFO")?.cluster_state != Health::Good;
-            Ok(is_down.then(|| format!("the cluster is down for {node}. See its CLUSTER NODES.")))
-        })
-    }
-}
-
-impl Survey {
     pub fn refresh(&mut self) -> Result {
         self.nodes.iter_mut().try_for_each(Node::refresh)
     }

@@ -8,8 +8,8 @@ use super::check;
 use super::shares::{self, Move};
 use super::survey::Survey;
 use super::transfer::{self, Plan};
-use crate::link::nodes::ranges_text;
-use crate::{Admin, Error, Result, error};
+use redoubt_admin::link::nodes::ranges_text;
+use redoubt_admin::{Admin, Error, Result, error};
 
 pub(super) fn run(admin: &Admin, args: &Reshard) -> Result {
     let (mut survey, note) = transfer::prepare(admin, &args.entry, &args.moving, "before resharding")?;

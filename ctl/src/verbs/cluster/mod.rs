@@ -1,4 +1,4 @@
-//! `redoubtctl cluster VERB`, which is `redoubt-node cluster VERB` too: creates, checks, fixes and reshapes a cluster from outside, as a client of its nodes.
+//! `redoubtctl cluster VERB`: creates, checks, fixes and reshapes a cluster from outside, as a client of its nodes.
 //!
 //! The verbs have the flags, questions and lines of `redis-cli --cluster`, because guides and scripts rely on them. They work on nodes
 //! of Redis and Valkey too. Every verb has the same three steps:
@@ -9,7 +9,7 @@
 //!
 //! Step 3 starts from what the nodes say, so a verb that was killed can be run again.
 
-pub(crate) mod args;
+mod args;
 mod atomic;
 mod backup;
 mod by_keys;
@@ -32,45 +32,31 @@ mod survey;
 mod transfer;
 mod verdict;
 
-use std::ffi::OsString;
-use std::path::Path;
 use std::process::ExitCode;
 
-use args::Cli;
 pub use args::{AFTER_HELP, Verb, flag_each_weight};
+use survey::Survey;
 
-use crate::access::Access;
-use crate::deployment::lease::Lease;
-use crate::deployment::survey::Entry;
-use crate::options::{Options, exit_with};
-use crate::{Admin, OPEN_FILES, Result};
+use redoubt_admin::access::Access;
+use redoubt_admin::deployment::lease::Lease;
+use redoubt_admin::deployment::survey::Entry;
+use redoubt_admin::options::Options;
+use redoubt_admin::{Admin, Result};
 
 /// The words with which `REDISCLI_CLUSTER_YES` does not answer questions.
 const FALSE_WORDS: [&str; 7] = ["", "0", "n", "no", "f", "false", "off"];
 
-/// Runs a verb, if the node's command line (the program's name first) asks for one. The node reads a file of
-/// `redoubtctl` only if it is named.
-pub fn run(args: impl Iterator<Item = OsString>) -> Option<ExitCode> {
-    let Cli { verb, options } = args::parse(args.collect())?.unwrap_or_else(|error| exit_with(&error));
-    redoubt_net::open_files::raise_to(OPEN_FILES);
-    Some(run_verb(verb, options, |file| file.map_or_else(|| Ok(Access::default()), |_| Access::load(file))))
-}
-
-/// Runs a verb to its end. `load` reads the settings that apply where the options say nothing.
-pub fn run_verb(
-    verb: Verb,
-    mut options: Options,
-    load: impl FnOnce(Option<&Path>) -> Result<Access>,
-) -> ExitCode {
+/// Runs a verb of the command line to its end.
+pub fn run(verb: Verb, mut options: Options) -> ExitCode {
     // redis-cli's variable must not answer the questions of other verbs, so the parser does not read it.
     let variable = std::env::var("REDISCLI_CLUSTER_YES").unwrap_or_default();
     options.yes |= !FALSE_WORDS.contains(&variable.to_lowercase().as_str());
     let mut admin = Admin::new(&options);
     admin.out.record("dry_run", options.dry_run);
-    let result = load(options.config.as_deref())
+    let result = Access::load(options.config.as_deref())
         .and_then(|access| admin.enter(access.with_options(&options, None)?, options.askpass))
         .and_then(|()| lease_for(&admin, &verb))
-        .and_then(|_lease| admin.cluster_verb(verb));
+        .and_then(|_lease| verb.run(&admin));
     admin.out.finish_like_redis_cli(result)
 }
 
@@ -96,28 +82,28 @@ fn lease_for(admin: &Admin, verb: &Verb) -> Result<Option<Lease>> {
         }
     };
     let entry = Entry { addresses: vec![entry], skips_users: true, ..admin.entry.clone() };
-    crate::deployment::survey::survey(admin, &entry)
+    redoubt_admin::deployment::survey::survey(admin, &entry)
         .map_or(Ok(None), |deployment| admin.lease(&deployment, name))
 }
 
-impl Admin {
-    /// Runs a verb with this login and terminal, by itself or as a step of another one.
-    pub fn cluster_verb(&self, verb: Verb) -> Result {
-        match verb {
-            Verb::Create(args) => create::run(self, &args),
-            Verb::Check(args) => check::run(self, &args),
-            Verb::Info(entry) => check::info(self, &self.survey(&entry.address(self)?)?),
-            Verb::Fix(args) => fix::run(self, &args),
-            Verb::AddNode(args) => members::add(self, &args),
-            Verb::DelNode(args) => members::delete(self, &args),
-            Verb::Reshard(args) => reshard::run(self, &args),
-            Verb::Rebalance(args) => rebalance::run(self, &args),
-            Verb::Call(args) => everywhere::call(self, &args),
-            Verb::SetTimeout(args) => everywhere::set_timeout(self, &args),
-            Verb::Import(args) => import::run(self, &args),
-            Verb::Backup(args) => backup::run(self, &args),
-            Verb::Restore(args) => restore::run(self, &args),
-            Verb::Simulate(args) => simulate::run(self, &args),
+impl Verb {
+    /// Runs the verb with this login and terminal, by itself or as a step of another one.
+    pub fn run(self, admin: &Admin) -> Result {
+        match self {
+            Verb::Create(args) => create::run(admin, &args),
+            Verb::Check(args) => check::run(admin, &args),
+            Verb::Info(entry) => check::info(admin, &Survey::take(admin, &entry.address(admin)?)?),
+            Verb::Fix(args) => fix::run(admin, &args),
+            Verb::AddNode(args) => members::add(admin, &args),
+            Verb::DelNode(args) => members::delete(admin, &args),
+            Verb::Reshard(args) => reshard::run(admin, &args),
+            Verb::Rebalance(args) => rebalance::run(admin, &args),
+            Verb::Call(args) => everywhere::call(admin, &args),
+            Verb::SetTimeout(args) => everywhere::set_timeout(admin, &args),
+            Verb::Import(args) => import::run(admin, &args),
+            Verb::Backup(args) => backup::run(admin, &args),
+            Verb::Restore(args) => restore::run(admin, &args),
+            Verb::Simulate(args) => simulate::run(admin, &args),
         }
     }
 }

@@ -7,8 +7,8 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::verdict;
-use crate::deployment::{Deployment, is_same_zone};
-use crate::terminal::printable;
+use redoubt_admin::deployment::{Deployment, is_same_zone};
+use redoubt_admin::terminal::printable;
 
 /// The placement of nodes on hosts. A node is identified by its index in `hosts`.
 #[derive(Debug)]

@@ -7,9 +7,9 @@ use std::collections::BTreeSet;
 
 use redoubt_wire::resp::value::Value;
 
-use crate::link::{Link, is_error, named, text};
-use crate::transfer::scripts;
-use crate::{Admin, Result, error};
+use redoubt_admin::link::{Link, is_error, named, text};
+use redoubt_admin::transfer::scripts;
+use redoubt_admin::{Admin, Result, error};
 
 /// A function library on a server.
 struct Library<'a> {

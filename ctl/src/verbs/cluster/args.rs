@@ -1,14 +1,14 @@
 //! The command line. Each flag has two spellings: redis-cli's (`--cluster-replicas`) and redis-trib.rb's (`--replicas`).
 
 use std::ffi::OsString;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
-use clap::{Args, Parser, Subcommand, value_parser};
+use clap::{Args, Subcommand, value_parser};
 
-use crate::access::NO_ADDRESS;
-use crate::link::Address;
-use crate::options::{Options, no_url, refuse_host_after_h};
-use crate::{Admin, Error, Kind, Result};
+use redoubt_admin::access::NO_ADDRESS;
+use redoubt_admin::link::Address;
+use redoubt_admin::options::no_url;
+use redoubt_admin::{Admin, Error, Kind, Result};
 
 /// The keys that one MIGRATE carries, unless the user says otherwise.
 const PIPELINE: u32 = 10;
@@ -35,24 +35,6 @@ Examples:
 
 The manual: docs/cluster.md in the sources, and in /usr[/local]/share/doc/redoubt on each host";
 
-/// Parses the node's command line (program name first), if it names a cluster verb.
-pub(crate) fn parse(args: Vec<OsString>) -> Option<std::result::Result<Cli, clap::Error>> {
-    let program = Path::new(args.first()?).file_name()?.to_string_lossy();
-    let (name, rest) = match args.get(1).and_then(|word| word.to_str()) {
-        _ if program.starts_with("redis-trib") => (program.into_owned(), &args[1..]),
-        Some(word @ ("cluster" | "--cluster" | "redis-trib" | "redis-trib.rb")) => {
-            (format!("redoubt-node {word}"), &args[2..])
-        }
-        _ => return None,
-    };
-    // The file of `redoubtctl` may have the login of another deployment, so the node takes it only from the flag.
-    let mut command = <Cli as clap::CommandFactory>::command().mut_arg("config", |config| config.env(None));
-    let matches = command
-        .try_get_matches_from_mut([name.into()].into_iter().chain(flag_each_weight(rest)))
-        .map_err(|error| refuse_host_after_h(&command, rest, error));
-    Some(matches.and_then(|matches| clap::FromArgMatches::from_arg_matches(&matches)))
-}
-
 /// Gives each weight a flag of its own. A list of weights ends at the first word without `=`, which clap cannot know.
 pub fn flag_each_weight(given: &[OsString]) -> Vec<OsString> {
     let is_weight_flag = |word: &OsString| word == "--cluster-weight" || word == "--weight";
@@ -68,16 +50,6 @@ pub fn flag_each_weight(given: &[OsString]) -> Vec<OsString> {
         words.push(word.clone());
     }
     words
-}
-
-/// Makes, checks, fixes and reshapes a cluster of Redoubt, Redis or Valkey nodes, as redis-cli --cluster does.
-#[derive(Debug, Parser)]
-#[command(version = redoubt_wire::build::version(), after_help = AFTER_HELP)]
-pub(crate) struct Cli {
-    #[command(subcommand)]
-    pub verb: Verb,
-    #[command(flatten)]
-    pub options: Options,
 }
 
 #[derive(Debug, Subcommand)]
@@ -393,7 +365,7 @@ pub struct Backup {
     /// Any node of the cluster
     #[arg(value_name = "HOST:PORT")]
     pub entry: Address,
-    /// The folder for the files. It is created if it is missing, and an earlier backup in it is replaced
+    /// The folder for the files. It is created if it is missing, and an earlier backup in it moves to replaced-TIME
     #[arg(value_parser = no_url::<PathBuf>)]
     pub directory: PathBuf,
     /// The longest time for which writes wait until every master has begun its snapshot; with 0 each shard is of its own moment
@@ -435,50 +407,5 @@ fn weight(word: &str) -> Result<(String, f64)> {
 
 fn amount(word: &str) -> Result<f64> {
     let number = word.parse().ok().filter(|number| (0.0..=1e15).contains(number));
-    number.ok_or_else(|| crate::error!("'{word}' is not a number from 0 to 1e15"))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn read(line: &str) -> Option<std::result::Result<String, String>> {
-        let cli = parse(line.split(' ').map(OsString::from).collect())?;
-        Some(cli.map(|cli| format!("{cli:?}")).map_err(|error| error.to_string()))
-    }
-
-    #[test]
-    fn the_spellings_of_redis_cli_and_redis_trib_mean_the_same() {
-        <Cli as clap::CommandFactory>::command().debug_assert();
-        for (cli, trib) in [
-            ("create a:1 b:2 --cluster-replicas 1", "create --replicas 1 a:1 b:2"),
-            (
-                "add-node a:1 b:2 --cluster-slave --cluster-master-id f",
-                "add-node --slave --master-id f a:1 b:2",
-            ),
-            ("reshard a:1 --cluster-from e,f --cluster-yes", "reshard --from e,f --yes a:1"),
-            (
-                "rebalance --cluster-weight e=1 f=0 a:1 --dry-run",
-                "rebalance --weight e=1 --weight f=0 --simulate a:1",
-            ),
-            ("call a:1 lrange k 0 -1 --cluster-only-masters", "call --only-masters a:1 lrange k 0 -1"),
-        ] {
-            let expected = read(&format!("redoubt-node cluster {cli}")).unwrap().unwrap();
-            for program in ["redoubt-node redis-trib", "/bin/redis-trib.rb"] {
-                assert_eq!(read(&format!("{program} {trib}")), Some(Ok(expected.clone())));
-            }
-        }
-    }
-
-    #[test]
-    fn directives_are_left_to_the_server_and_bad_values_are_named() {
-        assert_eq!(read("redoubt-node --cluster-enabled yes"), None);
-        for (line, named) in [
-            ("create a", "HOST:PORT"),
-            ("check -h db1", "takes no host"),
-            ("rebalance a:1 --weight e=nan", "'nan' is not a number"),
-        ] {
-            assert!(read(&format!("n cluster {line}")).unwrap().unwrap_err().contains(named));
-        }
-    }
+    number.ok_or_else(|| redoubt_admin::error!("'{word}' is not a number from 0 to 1e15"))
 }

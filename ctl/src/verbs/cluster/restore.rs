@@ -1,24 +1,25 @@
-//! `restore`: adds the keys of a [backup](crate::transfer::backup) to a cluster, each on the master that owns its slot today.
+//! `restore`: adds the keys of a [backup](redoubt_admin::transfer::backup) to a cluster, each on the master that owns its slot today.
 //!
 //! All files are read to their end before the first key is sent, so a damaged backup changes nothing.
 
 use super::args::Restore;
 use super::check;
-use crate::deployment::marks;
-use crate::link::nodes::ranges_text;
-use crate::transfer::fit::{Fit, TRIAL_KEY, demand_none};
-use crate::transfer::scripts;
-use crate::transfer::send::{Existing, Sender, send_libraries};
-use crate::transfer::source::Source;
-use crate::{Admin, Result, error};
+use super::survey::Survey;
+use redoubt_admin::deployment::marks;
+use redoubt_admin::link::nodes::ranges_text;
+use redoubt_admin::transfer::fit::{Fit, TRIAL_KEY, demand_none};
+use redoubt_admin::transfer::scripts;
+use redoubt_admin::transfer::send::{Existing, Sender, send_libraries};
+use redoubt_admin::transfer::source::Source;
+use redoubt_admin::{Admin, Result, error};
 
 pub(super) fn run(admin: &Admin, args: &Restore) -> Result {
     let out = &admin.out;
     let (mut source, mut strays) = Source::of_backup(admin, &args.directory)?;
     if args.merge_strays {
-        source.parts.append(&mut strays.parts);
+        source.append(std::mem::take(&mut strays));
     }
-    let mut survey = admin.survey(&args.entry)?;
+    let mut survey = Survey::take(admin, &args.entry)?;
     check::demand_health(admin, &mut survey, "before restoring")?;
     out.say(format_args!(">>> Reading the backup in {}", args.directory.display()));
     let missing = source.missing_slots();
@@ -33,7 +34,7 @@ pub(super) fn run(admin: &Admin, args: &Restore) -> Result {
         ));
     }
     out.record("left_out", left_out);
-    admin.until_up(&survey)?;
+    survey.until_up(admin)?;
     let deployment = survey.deployment()?;
     let (contents, packer) = source.examine(admin, &deployment)?;
     let (total, libraries) = (contents.keys() + contents.expired, &contents.libraries);
