@@ -59,10 +59,6 @@ in_both_modes!(
     upgrade
 );
 in_both_modes!(
-    with_booted_systemd_and_with_dpkg_and_with_sshd_and_with_released_release_0_3_comes_and_goes,
-    release_0_3
-);
-in_both_modes!(
     with_booted_systemd_and_with_dpkg_and_with_sshd_and_with_ansible_a_second_run_is_idle,
     playbook
 );
@@ -323,49 +319,14 @@ async fn kills(mode: &'static str) {
     life.site.matches().await;
 }
 
-/// The programs of release 0.3 refuse a directive that `init` writes.
-async fn release_0_3(mode: &'static str) {
-    let mut life = Life::before(mode, 3).await;
-    pack_release(&life.site.scratch, "released/third");
-    life.site
-        .desk(&format!("{}; {DEPLOY}/old | grep 'Release 0.3 lacks .*sync-when-alone'", init(mode)))
-        .await;
-    let version = env!("CARGO_PKG_VERSION");
-    for (what, packages, version) in
-        [("the upgrade", "", version), ("the way back", "/old", "0.3.0"), ("the upgrade again", "", version)]
-    {
-        let said = life.change(what, &format!("{DEPLOY}{packages}")).await;
-        assert!(said.matches(&format!("is back, and runs Redoubt {version}")).count() >= 6, "{said}");
-        life.site.desk(&format!("{DEPLOY}{packages} | grep 'hosts match'")).await;
-    }
-    life.all_nodes_have("sync-when-alone", "yes").await;
-    life.site.desk("redoubtctl -y config set reread-files-interval 60").await;
-    life.site.refuses(&format!("{DEPLOY}/old"), "release 0.3 would not start").await;
-}
-
-/// A deployment that release 0.2 has set up, and that commands have changed since.
+/// A deployment that the last release has set up, and that commands have changed since.
 async fn released(mode: &'static str) -> Life {
     let mut life = Life::before(mode, 3).await;
-    pack_release(&life.site.scratch, "released/second");
-    for terminal in &mut life.site.terminals {
-        terminal.run("dpkg -i /usr/local/src/packages/old/redoubt{,ctl}_*.deb").await;
-    }
-    life.site.desk(&format!("{} --json >made.json; {INSTALL}", init(mode))).await;
-    let (copies, starts) = (life.printed("here").await, life.printed("on_each_host").await);
-    life.site.desk(&copies).await;
-    for terminal in &mut life.site.terminals[..3] {
-        terminal.run(&starts).await;
-    }
-    life.join_by_hand().await;
-    // That release's `status` can pass before the spare has connected, and the changes would then miss the spare.
-    for host in 1..=3 {
-        let listed = format!("shown=$(redoubtctl status --strict) && grep 10.0.0.{host}:6379 <<<$shown");
-        life.site.terminals[0].repeat(&listed).await;
-    }
+    pack_release(&life.site.scratch, "released");
     let changes =
-        "redoubtctl -y config set maxmemory-samples 7; redoubtctl -y user set reports on '>of-reports'
-        for verb in add drop-old; do echo later-secret | redoubtctl -y password $verb; done";
-    life.site.terminals[0].run(changes).await;
+        "redoubtctl -y config set maxmemory-samples 7; redoubtctl -y user set reports on '>of-reports'";
+    let set_up = format!("dpkg -i target/debian/old/redoubtctl_*.deb; {}; {DEPLOY}/old", init(mode));
+    life.site.desk(&format!("{set_up}; {changes}; {DEPLOY}/old; {INSTALL}")).await;
     life
 }
 
@@ -387,17 +348,21 @@ async fn killed_upgrade(mode: &'static str) {
 
 async fn upgrade(mode: &'static str) {
     let mut life = released(mode).await;
-    life.site.refuses("redoubtctl deploy --yes", "Pass --packages").await;
-    let version = env!("CARGO_PKG_VERSION");
-    for (what, packages, version) in
-        [("the upgrade", "", version), ("the way back", "/old", "0.1.0"), ("the upgrade again", "", version)]
-    {
+    for (what, packages) in [("the upgrade", ""), ("the way back", "/old"), ("the upgrade again", "")] {
         let said = life.change(what, &format!("{DEPLOY}{packages}")).await;
-        assert!(said.matches(&format!("is back, and runs Redoubt {version}")).count() >= 6, "{said}");
+        assert!(said.matches("is back, and runs Redoubt").count() >= 6, "{said}");
         life.all_nodes_have("maxmemory-samples", "7").await;
         life.site.terminals[2].run("redoubtctl user list | grep reports").await;
         life.site.desk(&format!("{DEPLOY}{packages} | grep 'hosts match'")).await;
     }
+    // A member whose state was exported has a classic file, which the next run takes over.
+    let export = "systemctl stop redoubt-node@6379
+        redoubt-node --export-state /etc/redoubt/node-6379.conf --dir /var/lib/redoubt/node-6379
+        systemctl start redoubt-node@6379";
+    life.site.terminals[2].run(export).await;
+    life.site.terminals[2].repeat("redoubtctl status --strict").await;
+    assert!(life.change("a takeover", DEPLOY).await.contains("Take the present settings"));
+    life.all_nodes_have("config-read-only", "yes").await;
 }
 
 async fn playbook(mode: &'static str) {

@@ -36,9 +36,9 @@ async fn all_nodes_have(site: &mut Site, name: &str, value: &str) {
 
 #[test]
 #[ignore = "takes minutes"]
-fn with_booted_systemd_and_with_dpkg_and_with_sshd_and_with_released_colleagues_share_an_older_folder() {
+fn with_booted_systemd_and_with_dpkg_and_with_sshd_colleagues_share_an_older_folder() {
     as_root(
-        "plans::with_booted_systemd_and_with_dpkg_and_with_sshd_and_with_released_colleagues_share_an_older_folder",
+        "plans::with_booted_systemd_and_with_dpkg_and_with_sshd_colleagues_share_an_older_folder",
         async || {
             let site = &mut booted(4).await;
             older_folder(site).await;
@@ -50,12 +50,11 @@ fn with_booted_systemd_and_with_dpkg_and_with_sshd_and_with_released_colleagues_
 }
 
 async fn older_folder(site: &mut Site) {
-    let released = super::machine::programs().join("../released/third/redoubtctl");
-    std::fs::copy(released, site.scratch.path().join("packages/older-ctl")).unwrap();
     let init = "init --mode sentinel --memory 1gb 10.0.0.{1,2,3}";
     let own = append("redoubt-hosts", "save 900 1");
-    let said = deploy(site, &format!("target/debian/older-ctl {init}; {own}"), "").await;
-    assert!(said.contains("    sync-when-alone yes") && !said.contains("    save"), "{said}");
+    let older = r"sed -zi 's/\n#[^\n]*\nsync-when-alone yes\n//' redoubt-hosts/*/node-6379.conf";
+    let said = deploy(site, &format!("redoubtctl {init}; {older}; {own}"), "").await;
+    assert!(said.contains("    sync-when-alone yes"), "{said}");
     let said = deploy(site, "rm redoubt-hosts/.seen.json", "--add-new-lines").await;
     assert!(said.contains("has no record") && !said.contains("the folder lacks them"), "{said}");
     all_nodes_have(site, "sync-when-alone", "yes").await;

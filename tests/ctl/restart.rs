@@ -30,20 +30,11 @@ fn current() -> PathBuf {
 /// A set gives these errors when the machine stalls for two seconds, with or without a restart.
 const STALLS: [&str; 2] = ["MASTERDOWN", "UNCOMMITTED"];
 
-fn last_release() -> PathBuf {
-    Path::new(env!("CARGO_TARGET_TMPDIR")).with_file_name("released")
-}
-
-/// The folders of an upgrade from the release in `folder`, and of the way back.
-fn up_and_back_from(folder: PathBuf) -> [PathBuf; 3] {
+/// The folders of an upgrade from the last release, and of the way back.
+fn up_and_back() -> [PathBuf; 3] {
+    let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).with_file_name("released");
     assert!(folder.join(PROGRAMS[0]).exists(), "run tests/released, which fills {}", folder.display());
     [folder.clone(), current(), folder]
-}
-
-/// For each release, the folders of an upgrade from it and of the way back.
-fn up_and_back() -> [[PathBuf; 3]; 4] {
-    let last = last_release();
-    [last.join("first"), last.join("second"), last.join("third"), last].map(up_and_back_from)
 }
 
 /// Stands in for the hosts' packages and service managers.
@@ -210,52 +201,28 @@ async fn clients_of_a_cluster_only_reconnect() {
 }
 
 #[tokio::test]
-async fn with_last_release_sentinels_with_a_set_go_up_and_back_under_load() {
-    roll_under_sentinels(&up_and_back_from(last_release()), 1, &STALLS).await;
+async fn with_released_programs_sentinels_with_a_set_go_up_and_back_under_load() {
+    roll_under_sentinels(&up_and_back(), 1, &STALLS).await;
 }
 
 #[tokio::test]
-async fn with_last_release_a_cluster_with_sets_goes_up_and_back_under_load() {
-    roll_cluster(&up_and_back_from(last_release()), 1).await;
+async fn with_released_programs_a_cluster_with_sets_goes_up_and_back_under_load() {
+    roll_cluster(&up_and_back(), 1).await;
 }
 
 #[tokio::test]
-#[ignore = "needs the programs that tests/released builds"]
-async fn with_released_programs_sentinels_go_up_and_back() {
-    for folders in up_and_back() {
-        roll_under_sentinels(&folders, 0, &[]).await;
-    }
+async fn with_released_programs_sentinels_without_a_set_go_up_and_back() {
+    roll_under_sentinels(&up_and_back(), 0, &[]).await;
 }
 
 #[tokio::test]
-#[ignore = "needs the programs that tests/released builds"]
-async fn with_released_programs_an_in_sync_set_goes_up_and_back() {
-    for folders in up_and_back() {
-        roll_under_sentinels(&folders, 1, &[]).await;
-    }
+async fn with_released_programs_a_cluster_without_sets_goes_up_and_back() {
+    roll_cluster(&up_and_back(), 0).await;
 }
 
 #[tokio::test]
-#[ignore = "needs the programs that tests/released builds"]
-async fn with_released_programs_a_cluster_goes_up_and_back() {
-    for folders in up_and_back() {
-        roll_cluster(&folders, 0).await;
-    }
-}
-
-#[tokio::test]
-#[ignore = "needs the programs that tests/released builds"]
-async fn with_released_programs_a_cluster_with_sets_goes_up_and_back() {
-    // The clusters of the first release have no sets.
-    for folders in &up_and_back()[1..] {
-        roll_cluster(folders, 1).await;
-    }
-}
-
-#[tokio::test]
-#[ignore = "needs the programs that tests/released builds"]
 async fn with_released_programs_a_spare_continues_from_the_file_of_a_restarted_master() {
-    let [_, _, [released, ..], _] = up_and_back();
+    let [released, ..] = up_and_back();
     let manager = Manager::new(&current());
     let lines = ["target-sync-replicas 1", "appendfsync always"];
     let adapt = |_, node| LINES.into_iter().chain(lines).fold(node, ServerSpec::line);

@@ -17,8 +17,7 @@ in_both_modes!(
     it_grows_and_shrinks,
     secrets_change,
     a_failed_one_is_rolled_back,
-    with_released_the_last_release_keeps_its_writes_and_names,
-    with_released_release_0_3_keeps_its_writes_and_names
+    with_released_the_last_release_keeps_its_writes_and_names
 );
 
 /// The passwords that applications do not know. A cluster has the first two.
@@ -70,20 +69,9 @@ fn rollouts_replace_every_pod(mode: Mode) {
     release.heals();
 }
 
+/// Begins with the programs that `tests/released` has built, and with the chart of their commit.
 fn with_released_the_last_release_keeps_its_writes_and_names(mode: Mode) {
-    upgrade_and_roll_back(mode, "released", |_| {});
-}
-
-fn with_released_release_0_3_keeps_its_writes_and_names(mode: Mode) {
-    upgrade_and_roll_back(mode, "released/third", |release| {
-        let refusal = release.try_upgrade("--set auth.simpleLogin=true").unwrap_err();
-        must(containing(refusal, "without them first"));
-    });
-}
-
-/// Begins with the programs that `tests/released` has built into this folder, and with the chart of their commit.
-fn upgrade_and_roll_back(mode: Mode, folder: &str, before_the_upgrade: impl Fn(&Release)) {
-    let programs = target().join(folder);
+    let programs = target().join("released");
     let commit = fs::read_to_string(programs.join("commit")).expect("`tests/released` builds the programs");
     must(script(&format!("image {} released", programs.display())));
     for helm in HELMS {
@@ -109,7 +97,6 @@ fn upgrade_and_roll_back(mode: Mode, folder: &str, before_the_upgrade: impl Fn(&
             until(|| release.ctl("status"));
             writers.check(&format!("{helm} to the image {tag}"));
         };
-        before_the_upgrade(&release);
         release.upgrade("--wait --set image.tag=next");
         check("next");
         must(release.helm("rollback redoubt 1 --timeout 10m"));

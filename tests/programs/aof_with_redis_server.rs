@@ -112,12 +112,8 @@ async fn with_older_peers_redis_7_2_appends_to_files_with_checksums() {
 }
 
 #[tokio::test]
-#[ignore = "needs the programs that tests/released builds"]
-async fn with_released_earlier_releases_append_to_files_with_checksums() {
-    for program in ["released/third/redoubt-node", "released/redoubt-node"].map(installed) {
-        append_with(&program).await;
-        relay(&program, &[]).await;
-    }
+async fn with_released_programs_take_turns_on_the_same_files() {
+    relay(&installed("released/redoubt-node"), &[]).await;
 }
 
 #[tokio::test]

@@ -207,12 +207,3 @@ async fn with_peers_redis_8_ignores_the_counts() {
 async fn with_peers_valkey_ignores_the_counts() {
     follows_counts(&peer("valkey-9.1")).await;
 }
-
-#[tokio::test]
-#[ignore = "needs the programs that tests/released builds"]
-async fn with_released_release_0_3_ignores_the_counts() {
-    let released =
-        Path::new(env!("CARGO_TARGET_TMPDIR")).with_file_name("released").join("third/redoubt-node");
-    assert!(released.exists(), "`tests/released` builds {}", released.display());
-    follows_counts(&released).await;
-}

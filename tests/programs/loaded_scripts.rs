@@ -115,7 +115,6 @@ async fn with_older_peers_redis_7_accepts_loaded_scripts() {
 }
 
 #[tokio::test]
-#[ignore = "needs the programs that tests/released builds"]
 async fn with_released_the_last_release_accepts_loaded_scripts() {
     accepts_loaded_scripts(&installed("released/redoubt-node")).await;
 }

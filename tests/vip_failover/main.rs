@@ -283,7 +283,6 @@ fn with_netns_and_arping_the_known_recipe_moves_the_address() {
 
 /// The agents take turns on each host, so each also finds the other's rules in the kernel.
 #[test]
-#[ignore = "needs the programs that tests/released builds"]
 fn with_netns_and_with_released_agents_of_the_last_release_stand_beside_ours() {
     on_site("_and_with_released_agents_of_the_last_release_stand_beside_ours", usual, async |site| {
         let released = std::path::Path::new(env!("CARGO_TARGET_TMPDIR")).join("../released/redoubt-vip-hook");

@@ -71,7 +71,6 @@ async fn with_peers_redis_and_valkey_replace_a_sick_master() {
 }
 
 #[tokio::test]
-#[ignore = "needs the programs that tests/released builds"]
 async fn with_released_nodes_a_sick_master_is_replaced_under_its_set() {
     let released = Path::new(env!("CARGO_TARGET_TMPDIR")).with_file_name("released").join("redoubt-node");
     assert!(released.exists(), "`tests/released` builds {}", released.display());

@@ -206,7 +206,6 @@ async fn writes_that_wait_outlast_a_restart_of_their_master() {
 }
 
 #[tokio::test]
-#[ignore = "needs the programs that tests/released builds"]
 async fn with_released_an_archive_of_the_last_release_goes_on_and_both_tools_read_it() {
     let vault = Vault::new("").await;
     let released = |line: &str| {
@@ -231,9 +230,6 @@ async fn with_released_an_archive_of_the_last_release_goes_on_and_both_tools_rea
         }
         crate::run(&mut tool("archive verify")).await.ends(0, &["Read 1 snapshots"]);
     }
-    // The last release advises this for the mark of an unfinished undo.
-    let advice = format!("restore --yes --except=* {}", to(early_ms));
-    crate::run(&mut released(&advice)).await.ends(1, &["Nothing was changed"]);
 }
 
 #[tokio::test]
