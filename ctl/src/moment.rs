@@ -1,19 +1,27 @@
 //! Moments as operators type them, and as verbs print them.
 
-use chrono::{DateTime, Datelike, Days, FixedOffset, Local, NaiveDate, NaiveDateTime, NaiveTime, TimeZone};
+use jiff::civil::{Date, Time};
+use jiff::fmt::strtime;
+use jiff::tz::{AmbiguousOffset, TimeZone};
+use jiff::{Timestamp, ZonedDateTime};
 use redoubt_admin::Result;
 
 /// Reads an age, Unix seconds after `@`, or a time with or without a date and a zone, as Unix time in ms.
 pub fn parse(text: &str) -> Result<u64> {
-    before(text.trim(), &Local::now()).map(|ms| ms.max(0) as u64).ok_or_else(|| {
+    before(text.trim(), &ZonedDateTime::now()).map(|ms| ms.max(0) as u64).ok_or_else(|| {
         "write an age (90s, 30m, 2h, 7d), Unix time (@1766077200), or a time that exists here (03:00, 2026-12-24, \"2026-12-24 03:00\"), with UTC or +01:00 for another zone".into()
     })
 }
 
 /// A Unix time in ms as one word that [`parse`] reads, in the local zone and with its offset.
 pub fn text(time_ms: u64) -> String {
-    let time = DateTime::from_timestamp_millis(time_ms as i64).unwrap_or_default();
-    time.with_timezone(&Local).format("%FT%T%.3f%:z").to_string()
+    local(time_ms).strftime("%FT%T%.3f%:z").to_string()
+}
+
+/// A Unix time in this machine's zone. One that the calendar lacks becomes the year 1970.
+pub fn local(time_ms: u64) -> ZonedDateTime {
+    let time = i64::try_from(time_ms).ok().and_then(|ms| Timestamp::from_millisecond(ms).ok());
+    time.unwrap_or_default().to_zoned_datetime(TimeZone::system())
 }
 
 /// Reads an age such as `90s` or `10 minutes ago`, in ms.
@@ -27,53 +35,54 @@ fn age(text: &str) -> Option<u64> {
 }
 
 /// Splits the zone off a time of day that has one.
-fn without_zone(text: &str) -> Option<(&str, FixedOffset)> {
+fn without_zone(text: &str) -> Option<(&str, TimeZone)> {
     let colon = text.find(':')?;
     let (time, zone) = text.split_at(colon + text[colon..].find([' ', '+', '-', 'Z', 'z', 'U'])?);
-    let offset: String = match zone.trim().to_ascii_uppercase().as_str() {
-        "Z" | "UTC" | "GMT" => "+00:00".into(),
-        hours if hours.len() == 3 => format!("{hours}:00"),
-        offset if offset.len() <= 6 => offset.into(),
-        _ => return None,
+    let offset = match zone.trim().to_ascii_uppercase().as_str() {
+        "Z" | "UTC" | "GMT" => "+0000".into(),
+        hours if hours.len() == 3 => format!("{hours}00"),
+        offset => offset.replacen(':', "", 1),
     };
-    Some((time, offset.parse().ok()?))
+    Some((time, strtime::parse("%z", offset).ok()?.offset()?.to_time_zone()))
 }
 
-fn before<Zone: TimeZone>(text: &str, now: &DateTime<Zone>) -> Option<i64> {
+fn before(text: &str, now: &ZonedDateTime) -> Option<i64> {
     if let Some(age_ms) = age(text) {
-        return Some(now.timestamp_millis() - age_ms as i64);
+        return Some(now.timestamp().as_millisecond() - age_ms as i64);
     }
     if let Some(unix_secs) = text.strip_prefix('@') {
         return Some(i64::from(unix_secs.parse::<u32>().ok()?) * 1000);
     }
     if let Some((time, zone)) = without_zone(text) {
-        return before(time, &now.with_timezone(&zone));
+        return before(time, &now.with_time_zone(zone));
     }
-    let date = |text: &str| {
-        let with_year = ["%F", "%d %b %Y"].iter().find_map(|form| NaiveDate::parse_from_str(text, form).ok());
-        // Nobody means the year 27 by "27".
-        let with_year = with_year.filter(|day| day.year() >= 1000);
-        // The journal names no year.
-        let in_year = |year| NaiveDate::parse_from_str(&format!("{text} {year}"), "%b %d %Y").ok();
-        with_year.or([now.year(), now.year() - 1]
-            .into_iter()
-            .filter_map(in_year)
-            .find(|day| *day <= now.date_naive()))
-    };
-    let time = |text| ["%R", "%T%.f"].iter().find_map(|form| NaiveTime::parse_from_str(text, form).ok());
-    let local: NaiveDateTime = match (text.rsplit_once([' ', 'T', 't']), time(text)) {
-        (Some(("today", hour)), _) => now.date_naive().and_time(time(hour)?),
-        (Some(("yesterday", hour)), _) => (now.date_naive() - Days::new(1)).and_time(time(hour)?),
-        (Some((day, hour)), _) => date(day)?.and_time(time(hour)?),
+    let (today, yesterday) = (now.date(), now.date().yesterday().ok()?);
+    let time = |text| ["%R", "%T%.f"].iter().find_map(|form| Time::strptime(form, text).ok());
+    let (day, time) = match (text.rsplit_once([' ', 'T', 't']), time(text)) {
+        (Some(("today", hour)), _) => (today, time(hour)?),
+        (Some(("yesterday", hour)), _) => (yesterday, time(hour)?),
+        (Some((day, hour)), _) => (date(day, today)?, time(hour)?),
         // A time of day means the last time that the clock showed it.
-        (None, Some(time)) if time > now.time() => (now.date_naive() - Days::new(1)).and_time(time),
-        (None, Some(time)) => now.date_naive().and_time(time),
-        (None, None) => date(text)?.and_time(NaiveTime::MIN),
+        (None, Some(time)) => (if time > now.time() { yesterday } else { today }, time),
+        (None, None) => (date(text, today)?, Time::midnight()),
     };
-    // The clock shows one hour twice when summer time ends. The first is taken, since the second may follow the mistake.
-    // `Local` returns the two in either order.
-    let both = now.timezone().from_local_datetime(&local).map(|time| time.timestamp_millis());
-    both.earliest().min(both.latest())
+    // The clock skips an hour when summer time begins, and shows one twice when it ends. The first of those is taken, since
+    // the second may follow the mistake.
+    let shown = now.time_zone().to_ambiguous_timestamp(day.to_datetime(time));
+    if matches!(shown.offset(), AmbiguousOffset::Gap { .. }) {
+        return None;
+    }
+    Some(shown.earlier().ok()?.as_millisecond())
+}
+
+/// Reads a date. One without a year, as the journal shows it, is the last such day.
+fn date(text: &str, today: Date) -> Option<Date> {
+    if let Some(day) = ["%F", "%d %b %Y"].iter().find_map(|form| Date::strptime(form, text).ok()) {
+        // Nobody means the year 27 by "27".
+        return (day.year() >= 1000).then_some(day);
+    }
+    let in_year = |year| Date::strptime("%b %d %Y", format!("{text} {year}")).ok();
+    [today.year(), today.year() - 1].into_iter().filter_map(in_year).find(|day| *day <= today)
 }
 
 #[cfg(test)]
@@ -82,14 +91,16 @@ mod tests {
 
     #[test]
     fn ages_and_local_times_are_read() {
-        let at = |text: &str| DateTime::parse_from_rfc3339(text).unwrap();
-        let now = at("2026-12-26T09:30:00+01:00");
+        let at = |text: &str| text.parse::<Timestamp>().unwrap();
+        let now = at("2026-12-26T09:30:00+01:00").to_zoned_datetime(jiff::tz::offset(1).to_time_zone());
         for (text, meant) in [
             ("90s", "2026-12-26T09:28:30+01:00"),
             ("10 minutes ago", "2026-12-26T09:20:00+01:00"),
             ("yesterday 03:00", "2026-12-25T03:00:00+01:00"),
             ("03:00 UTC", "2026-12-26T04:00:00+01:00"),
             ("2026-12-24 03:00 -05", "2026-12-24T09:00:00+01:00"),
+            ("2026-12-24 03:00 +05:30", "2026-12-23T22:30:00+01:00"),
+            ("2026-12-24 3:00 +0530", "2026-12-23T22:30:00+01:00"),
             (super::text(1250).as_str(), "1970-01-01T00:00:01.25Z"),
             ("@60", "1970-01-01T00:01:00Z"),
             ("24 Dec 2026 03:00:01.250", "2026-12-24T03:00:01.25+01:00"),
@@ -101,7 +112,7 @@ mod tests {
             ("2026-12-24 03:00:01.250", "2026-12-24T03:00:01.25+01:00"),
             ("2026-12-24T03:00:00Z", "2026-12-24T04:00:00+01:00"),
         ] {
-            assert_eq!(before(text, &now), Some(at(meant).timestamp_millis()), "{text}");
+            assert_eq!(before(text, &now), Some(at(meant).as_millisecond()), "{text}");
         }
         assert_eq!(before("24 Dec 26 03:00:01", &now), None);
         for text in [

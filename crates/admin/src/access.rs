@@ -188,7 +188,8 @@ impl Access {
 fn file_in(folder: &Path) -> Result<PathBuf> {
     let first_host = || {
         let bytes = redoubt_wire::input::read(&folder.join("deployment.json")).ok()?;
-        let blueprint: serde_json::Value = serde_json::from_slice(&directives::decoded(&bytes)).ok()?;
+        let blueprint: serde_json::Value =
+            serde_json::from_slice(&redoubt_wire::input::decoded(&bytes)).ok()?;
         Some(folder.join(blueprint["hosts"][0]["name"].as_str()?).join("redoubtctl.conf"))
     };
     first_host().ok_or_else(|| {
@@ -208,7 +209,7 @@ pub fn password_in(file: &Path) -> Result<String> {
             file.display()
         ));
     }
-    let text = String::from_utf8(directives::decoded(&bytes).into_owned()).unwrap_or_default();
+    let text = String::from_utf8(redoubt_wire::input::decoded(&bytes).into_owned()).unwrap_or_default();
     match Vec::from_iter(redoubt_wire::input::password_text(&text, file).lines())[..] {
         [password] if !password.is_empty() => Ok(password.into()),
         _ => Err(error!("{} has to hold one line of text, with the password.", file.display())),

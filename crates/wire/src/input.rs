@@ -3,9 +3,12 @@
 //! A path may lead to a snapshot by mistake, or to a device that never ends. Reading all of that would take the host's
 //! memory, and with it the node that runs there.
 
+use std::borrow::Cow;
 use std::fs::File;
 use std::io::{self, ErrorKind, Read, Write};
 use std::path::Path;
+
+use encoding_rs::{Encoding, UTF_8};
 
 /// The maximum size of a file with configuration, users or JSON. 100,000 users take a third of it.
 pub const MOST_BYTES: usize = 64 << 20;
@@ -41,11 +44,29 @@ pub fn read_from(source: impl Read) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// The text of a password file without its byte order mark, and without the line end and the blank lines after it.
+/// The text of a file as the parsers read it: without a byte-order mark, UTF-16 as UTF-8, and with line feeds where it has
+/// only carriage returns. Other bytes stay as they are, so a password in Latin-1 has the bytes that the file has.
+pub fn decoded(bytes: &[u8]) -> Cow<'_, [u8]> {
+    let text = match Encoding::for_bom(bytes) {
+        None => Cow::Borrowed(bytes),
+        Some((encoding, mark)) if encoding == UTF_8 => Cow::Borrowed(&bytes[mark..]),
+        Some((encoding, _)) => Cow::Owned(encoding.decode(bytes).0.into_owned().into_bytes()),
+    };
+    if text.contains(&b'\r') && !text.contains(&b'\n') {
+        return text.iter().map(|byte| if *byte == b'\r' { b'\n' } else { *byte }).collect();
+    }
+    text
+}
+
+/// [`decoded`], with U+FFFD in the place of what is not UTF-8.
+pub fn text_of(bytes: &[u8]) -> String {
+    String::from_utf8_lossy_owned(decoded(bytes).into_owned())
+}
+
+/// The text of a password file without the line end and the blank lines after it.
 ///
 /// A password may end with a space, so that stays. But it is seldom meant, and standard error gets a warning.
 pub fn password_text<'a>(text: &'a str, file: &Path) -> &'a str {
-    let text = text.trim_start_matches('\u{feff}');
     let visible = text.trim_end().len();
     let password = &text[..text[visible..].find(['\r', '\n']).map_or(text.len(), |spaces| visible + spaces)];
     if password.len() > visible {
@@ -99,6 +120,25 @@ mod tests {
     #[test]
     fn a_source_without_an_end_is_refused() {
         assert_eq!(read(Path::new("/dev/zero")).unwrap_err().kind(), ErrorKind::FileTooLarge);
+    }
+
+    #[test]
+    fn a_file_from_windows_or_an_old_mac_reads_as_any_other() {
+        let text = "# Zürich\r\nport 1\r\n";
+        let marked = format!("\u{feff}{text}");
+        let utf16 = |order: fn(u16) -> [u8; 2]| Vec::from_iter(marked.encode_utf16().flat_map(order));
+        for file in [text.into(), marked.clone().into(), utf16(u16::to_le_bytes), utf16(u16::to_be_bytes)] {
+            assert_eq!(text_of(&file), text);
+        }
+        assert_eq!(text_of(b"port 1\rdir /tmp\r"), "port 1\ndir /tmp\n");
+        assert_eq!(text_of(b"\xff\xfea\0:"), "a\u{fffd}");
+    }
+
+    #[test]
+    fn a_password_in_latin_1_keeps_its_bytes() {
+        for mark in [&b""[..], b"\xef\xbb\xbf"] {
+            assert_eq!(decoded(&[mark, b"requirepass caf\xe9\n"].concat()), &b"requirepass caf\xe9\n"[..]);
+        }
     }
 
     #[test]

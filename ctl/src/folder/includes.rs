@@ -37,7 +37,7 @@ fn expand<'a>(own: &'a Files, name: &'a str, read: &mut BTreeSet<&'a str>) -> St
                 text += &expand(own, other, read);
             }
         } else {
-            text.extend([line.text.trim_start_matches('\u{feff}').trim_end(), "\n"]);
+            text.extend([line.text.trim_end(), "\n"]);
         }
     }
     text

@@ -29,7 +29,7 @@ use std::path::{Path, PathBuf};
 
 use redoubt_admin::terminal::{joined, shell_word};
 use redoubt_net::tls::authority::Authority;
-use redoubt_wire::directives::decoded;
+use redoubt_wire::input::decoded;
 
 use self::blueprint::{Blueprint, FEWEST_HOSTS, Host};
 use self::files::{BLUEPRINT, CA_CERTIFICATE, CA_KEY, EARLIER, Files};

@@ -61,7 +61,7 @@ impl Seen {
         let read = match redoubt_wire::input::read(&path) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Seen::default()),
             Err(error) => Err(error.to_string()),
-            Ok(bytes) => serde_json::from_slice(&redoubt_wire::directives::decoded(&bytes))
+            Ok(bytes) => serde_json::from_slice(&redoubt_wire::input::decoded(&bytes))
                 .map_err(|error| error.to_string()),
         };
         read.map_err(|why| {

@@ -194,7 +194,7 @@ impl Line {
             return Line { text: text.into(), ..Line::default() };
         };
         let words = directive.args.iter().map(|word| String::from_utf8_lossy(word).into()).collect();
-        let written = text.trim_start_matches('\u{feff}').trim();
+        let written = text.trim();
         let rest = written.split_once(char::is_whitespace).unwrap_or_default().1.trim_start();
         let end = text.trim_end().len();
         Line { text: text.into(), key: Some(Key::of(&directive)), words, place: end - rest.len()..end }
@@ -202,7 +202,7 @@ impl Line {
 
     /// A line without a name continues the setting `above`.
     fn of_yaml(text: &str, above: Option<&Key>) -> Line {
-        let entry = text.trim_end().trim_start_matches(['\u{feff}', ' ', '-']);
+        let entry = text.trim_end().trim_start_matches([' ', '-']);
         if entry.is_empty() || entry.starts_with('#') {
             return Line { text: text.into(), ..Line::default() };
         }
@@ -278,11 +278,10 @@ mod tests {
 
     #[test]
     fn a_file_from_windows_keeps_its_form() {
-        let mut file =
-            Settings::parse("a.conf", "\u{feff}  Sentinel\tMONITOR m a 1 '2'\r\nuser \"a b\" on\r\n");
+        let mut file = Settings::parse("a.conf", "  Sentinel\tMONITOR m a 1 '2'\r\nuser \"a b\" on\r\n");
         file.update(Key::sentinel("monitor", "m"), "3");
         file.put(Key::user("a b"), &["off"]);
-        assert_eq!(file.to_string(), "\u{feff}  Sentinel\tMONITOR m a 1 3\r\nuser \"a b\" off\r\n");
+        assert_eq!(file.to_string(), "  Sentinel\tMONITOR m a 1 3\r\nuser \"a b\" off\r\n");
     }
 
     #[test]

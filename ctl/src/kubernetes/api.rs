@@ -1,43 +1,41 @@
 //! The few requests to Kubernetes's API server.
-//!
-//! They use HTTP/1.0, in which a response has no chunks and ends with its connection. So they need no client library.
 
-use std::io::{self, Write};
-use std::net::ToSocketAddrs;
+use std::error::Error;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use redoubt_admin::{Result, error};
-use redoubt_net::blocking::Connection;
-use redoubt_net::tls::{Certificates, Purpose, Settings};
-use redoubt_net::values::Limits;
 use redoubt_wire::input;
 use serde_json::{Value, json};
+use ureq::Agent;
+use ureq::http::Request;
+use ureq::tls::{PemItem, RootCerts, TlsConfig, parse_pem};
 
 use super::layout::Release;
 
 /// The folder in which the chart mounts the service account's token and the server's authority.
 const ACCOUNT: &str = "/run/kubernetes";
-const SERVER_NAME: &str = "kubernetes.default.svc";
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 pub struct Api {
     release: Release,
-    server: (String, u16),
+    server: String,
 }
 
 impl Api {
     pub fn of_this_pod(release: &Release) -> Result<Api> {
         let variable = |name| std::env::var(format!("KUBERNETES_SERVICE_{name}")).ok();
-        let server = variable("HOST").zip(variable("PORT").and_then(|port| port.parse().ok())).ok_or(
+        let (host, port) = variable("HOST").zip(variable("PORT")).ok_or(
             "KUBERNETES_SERVICE_HOST or _PORT is not set. This command runs only in the pods of the Helm chart (docs/kubernetes.md).",
         )?;
+        let server = if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") };
         Ok(Api { release: release.clone(), server })
     }
 
     /// Whether the server refuses the token, as it does once the account is deleted.
     pub fn is_logged_out(&self) -> bool {
-        self.exchange("GET", "/api", "").is_ok_and(|response| matches!(parse(&response), Some((401, _))))
+        matches!(self.exchange("GET", "/api", None), Ok((401, _)))
     }
 
     /// The release's StatefulSets.
@@ -97,9 +95,7 @@ impl Api {
 
     fn request(&self, method: &str, path: &str, body: Option<Value>) -> Result<Value> {
         let failed = |why: &dyn std::fmt::Display| error!("{method} {path} at the API server failed: {why}");
-        let body = body.map(|body| body.to_string()).unwrap_or_default();
-        let response = self.exchange(method, path, &body).map_err(|why| failed(&why))?;
-        let (status, body) = parse(&response).ok_or_else(|| failed(&"the response is not HTTP with JSON"))?;
+        let (status, body) = self.exchange(method, path, body).map_err(|why| failed(&why))?;
         match status {
             200..300 => Ok(body),
             404 => Ok(Value::Null),
@@ -107,44 +103,42 @@ impl Api {
         }
     }
 
-    fn exchange(&self, method: &str, path: &str, body: &str) -> io::Result<Vec<u8>> {
+    /// The status and the body of the response.
+    fn exchange(
+        &self,
+        method: &str,
+        path: &str,
+        body: Option<Value>,
+    ) -> std::result::Result<(u16, Value), Box<dyn Error>> {
         // The kubelet renews both files.
-        let settings = Settings {
-            ca_cert_file: Some(Path::new(ACCOUNT).join("ca.crt")),
-            expected_peer_name: vec![SERVER_NAME.into()],
-            ..Settings::default()
-        };
-        let tls =
-            Certificates::load(&settings, Purpose::Client).map_err(|error| io::Error::other(error.why))?;
         let token = input::read_text(&Path::new(ACCOUNT).join("token"))?;
-        let kind = if method == "PATCH" { "merge-patch+json" } else { "json" };
-        let request = format!(
-            "{method} {path} HTTP/1.0\r\nHost: {SERVER_NAME}\r\nUser-Agent: redoubtctl\r\nAuthorization: Bearer {}\r\n\
-             Accept: application/json\r\nContent-Type: application/{kind}\r\nContent-Length: {}\r\n\r\n{body}",
-            token.trim(),
-            body.len()
-        );
-        let mut connection =
-            Connection::open(self.server.to_socket_addrs()?, TIMEOUT, Limits::default(), Some(&tls))?;
-        connection.write_all(request.as_bytes())?;
-        input::read_from(connection)
-    }
-}
-
-/// The status and the body of a response.
-fn parse(response: &[u8]) -> Option<(u16, Value)> {
-    let (head, body) = std::str::from_utf8(response).ok()?.split_once("\r\n\r\n")?;
-    Some((head.split(' ').nth(1)?.parse().ok()?, serde_json::from_str(body).ok()?))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_response_that_was_cut_short_is_none() {
-        let response = b"HTTP/1.0 200 OK\r\nDate: x\r\n\r\n{\"items\": []}";
-        assert_eq!(parse(response), Some((200, json!({"items": []}))));
-        assert!((0..response.len()).all(|end| parse(&response[..end]).is_none()));
+        let mut authorities = Vec::new();
+        for item in parse_pem(&input::read(&Path::new(ACCOUNT).join("ca.crt"))?) {
+            if let PemItem::Certificate(certificate) = item? {
+                authorities.push(certificate);
+            }
+        }
+        #[allow(deprecated, reason = "ring lacks post-quantum algorithms, but needs nothing installed")]
+        let tls = TlsConfig::builder()
+            .unversioned_rustls_crypto_provider(Arc::new(rustls::crypto::ring::default_provider()))
+            .root_certs(RootCerts::new_with_certs(&authorities));
+        let config = Agent::config_builder()
+            .tls_config(tls.build())
+            .proxy(None)
+            .max_redirects(0)
+            .http_status_as_error(false)
+            .timeout_global(Some(TIMEOUT));
+        let kind = if method == "PATCH" { "application/merge-patch+json" } else { "application/json" };
+        let request = Request::builder()
+            .method(method)
+            .uri(format!("https://{}{path}", self.server))
+            .header("User-Agent", "redoubtctl")
+            .header("Authorization", format!("Bearer {}", token.trim()))
+            .header("Accept", "application/json")
+            .header("Content-Type", kind)
+            .body(body.map(|body| body.to_string()).unwrap_or_default())?;
+        let response = Agent::from(config.build()).run(request)?;
+        let status = response.status().as_u16();
+        Ok((status, serde_json::from_slice(&input::read_from(response.into_body().into_reader())?)?))
     }
 }

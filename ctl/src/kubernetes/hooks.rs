@@ -140,7 +140,7 @@ fn surplus<'a>(sets: &'a [Value], layout: &Layout) -> Vec<&'a str> {
 pub fn settle(options: &Options, hook: &Hook) -> Result {
     let (api, layout) = (begin(hook)?, &hook.layout);
     // A changed pod gets its files at once, and any other within a minute or two.
-    let stamp = json!({"annotations": {"redoubt/upgraded": chrono::Utc::now().to_rfc3339()}});
+    let stamp = json!({"annotations": {"redoubt/upgraded": jiff::Timestamp::now().to_string()}});
     until_done(|| layout.pods().iter().try_for_each(|pod| api.mark(pod, &stamp)));
     until_done(|| volumes::enlarge(&api, layout));
     // A pod that loses its machine through this hook may have a template that fits on none.
@@ -225,7 +225,7 @@ fn pods(api: &Api, layout: &Layout) -> Result<Vec<Pod>> {
     let mut sets = api.sets()?;
     sets.retain(|set| set["status"]["observedGeneration"] == set["metadata"]["generation"]);
     let read = |name: String| match sets.iter().find(|set| set["metadata"]["name"] == set_of(&name)) {
-        Some(set) => api.pod(&name).map(|pod| Pod::new(name, &pod, set, chrono::Utc::now())),
+        Some(set) => api.pod(&name).map(|pod| Pod::new(name, &pod, set, jiff::Timestamp::now())),
         None => Err(error!("Kubernetes has not taken up the StatefulSet {} yet.", set_of(&name))),
     };
     layout.pods().into_iter().map(read).collect()

@@ -88,7 +88,7 @@ impl Log {
         let line = printable(&line.to_string().replace('\n', " "));
         let is_new = line != self.0;
         if is_new {
-            eprintln!("{} {line}", chrono::Utc::now().format("%F %T%.3f"));
+            eprintln!("{} {line}", jiff::Timestamp::now().strftime("%F %T%.3f"));
             self.0 = line;
         }
         is_new

@@ -3,11 +3,11 @@
 //! Kubernetes would restart a pod of each shard at once, and with them most voters. It would also move a master up to
 //! three times, since it knows no roles.
 
-use chrono::{DateTime, TimeDelta, Utc};
+use jiff::{SignedDuration, Timestamp};
 use serde_json::Value;
 
 /// The time after the end of its grace period within which a working machine removes a pod.
-const REMOVAL: TimeDelta = TimeDelta::seconds(30);
+const REMOVAL: SignedDuration = SignedDuration::from_secs(30);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum State {
@@ -35,24 +35,26 @@ pub struct Pod {
 
 impl Pod {
     /// Reads the API's objects of a pod and of its StatefulSet.
-    pub fn new(name: String, pod: &Value, set: &Value, now: DateTime<Utc>) -> Pod {
+    pub fn new(name: String, pod: &Value, set: &Value, now: Timestamp) -> Pod {
         let (metadata, status) = (&pod["metadata"], &pod["status"]);
         let list = |name: &str| status[name].as_array().into_iter().flatten();
         let end = metadata["deletionTimestamp"].as_str();
-        let state =
-            if end.and_then(|end| end.parse::<DateTime<Utc>>().ok()).is_some_and(|end| now - end > REMOVAL) {
-                State::Stuck
-            } else if pod.is_null() || end.is_some() {
-                State::Gone
-            } else if list("conditions").any(|it| it["type"] == "Ready" && it["status"] == "True") {
-                State::Ready
-            } else if list("containerStatuses")
-                .any(|it| it["name"] == "node" && it["state"]["running"].is_object())
-            {
-                State::Unready
-            } else {
-                State::Stopped
-            };
+        let state = if end
+            .and_then(|end| end.parse::<Timestamp>().ok())
+            .is_some_and(|end| now.duration_since(end) > REMOVAL)
+        {
+            State::Stuck
+        } else if pod.is_null() || end.is_some() {
+            State::Gone
+        } else if list("conditions").any(|it| it["type"] == "Ready" && it["status"] == "True") {
+            State::Ready
+        } else if list("containerStatuses")
+            .any(|it| it["name"] == "node" && it["state"]["running"].is_object())
+        {
+            State::Unready
+        } else {
+            State::Stopped
+        };
         let is_outdated = metadata["labels"]["controller-revision-hash"] != set["status"]["updateRevision"];
         let containers = list("initContainerStatuses").chain(list("containerStatuses"));
         let is_well = |it: &&Value| {
@@ -158,7 +160,10 @@ mod tests {
                 |code: u8, message| serde_json::json!({"terminated": {"exitCode": code, "message": message}});
             let zone = serde_json::json!({"name": "zone", "state": state(code, None), "lastState": state(1, Some("403"))});
             let pod = serde_json::json!({"status": {"initContainerStatuses": [zone]}});
-            assert_eq!(Pod::new("a".into(), &pod, &Value::Null, Utc::now()).complaint.as_deref(), complaint);
+            assert_eq!(
+                Pod::new("a".into(), &pod, &Value::Null, Timestamp::now()).complaint.as_deref(),
+                complaint
+            );
         }
     }
 
@@ -185,7 +190,7 @@ mod tests {
                 "a".into(),
                 &json!({"status": {"conditions": conditions}}),
                 &Value::Null,
-                Utc::now(),
+                Timestamp::now(),
             );
             assert_eq!(awaits_only_machines(&all), is_excused);
             all[1].is_outdated = true;

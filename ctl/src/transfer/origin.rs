@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use chrono::DateTime;
+use jiff::Timestamp;
 use redoubt_admin::deployment::Deployment;
 use redoubt_admin::deployment::maintenance::span;
 use redoubt_admin::link::info::CLOCK_TOLERANCE_MS;
@@ -130,9 +130,12 @@ impl Origin {
                  --cluster-merge-stray-keys` adds them."
             ));
         }
-        let time = Summary::read(&path)?.and_then(|summary| DateTime::from_timestamp(summary.time as i64, 0));
-        let name =
-            format!("the backup {}{}", path.display(), time.map_or(String::new(), |at| format!(" of {at}")));
+        let time = Summary::read(&path)?.and_then(|summary| Timestamp::from_second(summary.time as i64).ok());
+        let name = format!(
+            "the backup {}{}",
+            path.display(),
+            time.map_or(String::new(), |at| format!(" of {}", at.strftime("%F %T UTC")))
+        );
         Ok(Origin { source, path, manifest: None, name, is_of_one_node: false })
     }
 

@@ -100,7 +100,7 @@ impl Replay {
                     Item::Aux { name, value } if name == SCRIPT_AUX => self.engine.load_script(&value),
                     Item::Command { db, args } => {
                         let (offset, now_ms) =
-                            (loader.progress().read, chrono::Utc::now().timestamp_millis());
+                            (loader.progress().read, jiff::Timestamp::now().as_millisecond());
                         self.run(&[b"SELECT", db.to_string().as_bytes()], offset, now_ms)?;
                         self.run(&Vec::from_iter(args.iter().map(Vec::as_slice)), offset, now_ms)?;
                     }
@@ -218,7 +218,7 @@ fn load(ctl: &Ctl, replay: &mut Replay, path: &Path, bar: &ProgressBar) -> Repla
     let mut scanner = Scanner::new(start, LONGEST_ARGUMENT);
     // Each file begins in database 0.
     replay.replayer = replay.engine.replayer();
-    let now_ms = chrono::Utc::now().timestamp_millis();
+    let now_ms = jiff::Timestamp::now().as_millisecond();
     loop {
         match scanner.next().map_err(damaged)? {
             Step::Command => replay.run(&scanner.args(), scanner.offset(), now_ms)?,

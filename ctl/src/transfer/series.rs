@@ -9,7 +9,8 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use chrono::{NaiveDateTime, Utc};
+use jiff::Timestamp;
+use jiff::civil::DateTime;
 use redoubt_admin::transfer::backup::{
     Entry, SUMMARY, Summary, TABLE, cannot_write, local_host_of, make_folder, share_a_node, table_in,
 };
@@ -85,7 +86,7 @@ impl Series {
         write: impl FnOnce(&Path, String) -> Result<T>,
     ) -> Result<(PathBuf, T)> {
         let (name, path) = loop {
-            let name = format!("{prefix}{}", Utc::now().format(TIME));
+            let name = format!("{prefix}{}", Timestamp::now().strftime(TIME));
             match self.folder.join(&name) {
                 path if path.exists() => std::thread::sleep(Duration::from_millis(200)),
                 path => break (name, path),
@@ -171,7 +172,7 @@ fn folders_in(folder: &Path) -> impl Iterator<Item = (String, PathBuf)> {
 }
 
 fn is_time(name: &str) -> bool {
-    NaiveDateTime::parse_from_str(name, TIME).is_ok()
+    DateTime::strptime(TIME, name).is_ok()
 }
 
 fn unfinished(path: &Path) -> PathBuf {

@@ -10,8 +10,8 @@ use std::path::Path;
 use redoubt_persist::aof::scan::{Damage, Ending, Scanner, Step};
 use redoubt_persist::aof::{Annotation, Manifest, is_named_as_snapshot, lock};
 use redoubt_persist::rdb::has_signature;
-use redoubt_wire::directives::decoded;
 use redoubt_wire::input;
+use redoubt_wire::input::decoded;
 
 use super::{Failed, Terminal, edits, rdb};
 use crate::persistence::restore;

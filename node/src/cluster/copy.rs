@@ -20,7 +20,7 @@ pub(super) fn join(records: &str, nodes: &str) -> String {
 /// Takes the text of `nodes.conf.insync` apart into the records and the copy, which is empty if there is none.
 pub(super) fn split(text: &str) -> (String, String) {
     let (mut records, mut nodes) = (String::new(), String::new());
-    for line in text.trim_start_matches('\u{feff}').lines().filter(|line| !line.starts_with("#= sum ")) {
+    for line in text.lines().filter(|line| !line.starts_with("#= sum ")) {
         match line.strip_prefix(NOTE) {
             Some(line) => nodes.extend([line, "\n"]),
             None => records.extend([line, "\n"]),

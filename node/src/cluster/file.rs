@@ -64,7 +64,7 @@ impl NodesFile {
     pub fn read_records(&self, history: &Journal) -> Result<Option<Records>, String> {
         let path = self.records_path();
         let parse = |bytes: &[u8], has_sum| {
-            let text = String::from_utf8_lossy(bytes);
+            let text = input::text_of(bytes);
             let (parsed, (records, copy)) = (Records::parse(&text)?, copy::split(&text));
             *self.parts.lock() =
                 Parts { records: Some(records), nodes: if has_sum { copy } else { String::new() } };
@@ -96,9 +96,7 @@ impl NodesFile {
         history: &Journal,
     ) -> Result<Option<NodesConf>, String> {
         // Redis takes a node's name in any encoding. Elsewhere in the file, the parser refuses bytes that are not UTF-8.
-        let parse = |bytes: &[u8]| {
-            NodesConf::parse_file(String::from_utf8_lossy(bytes).trim_start_matches('\u{feff}'), tls)
-        };
+        let parse = |bytes: &[u8]| NodesConf::parse_file(&input::text_of(bytes), tls);
         let found = input::read(&self.path);
         let copy = self.parts.lock().nodes.clone();
         if let Ok(conf) = parse(copy.as_bytes()) {

@@ -22,6 +22,7 @@ use redoubt_replication::info::LinkState;
 use redoubt_replication::lineage::ReplId;
 use redoubt_wire::checksum;
 use redoubt_wire::damaged::{self, Found};
+use redoubt_wire::input::text_of;
 
 use super::side_file::{Consequences, Contents, NOTE, SideFile, lines};
 
@@ -95,7 +96,7 @@ impl Record {
 /// Reads `dump.rdb.replica`, and also returns its path. A file that cannot be read counts as damaged.
 pub fn read(config: &Config) -> (Found<Record>, PathBuf) {
     let path = path(config);
-    let parse = |bytes: &[u8], has_sum| Record::parse(&String::from_utf8_lossy(bytes), has_sum);
+    let parse = |bytes: &[u8], has_sum| Record::parse(&text_of(bytes), has_sum);
     (damaged::read(&path, parse).unwrap_or_else(Found::Damaged), path)
 }
 
@@ -221,7 +222,12 @@ mod tests {
         let text = std::fs::read_to_string(dir.join("dump.rdb.replica")).unwrap();
         assert_eq!(Record::parse(&text, false).unwrap().text(), text);
         assert_eq!(
-            Record::parse(&format!("\u{feff}{}later 1", text.replace('\n', "\r\n")), true).unwrap().text(),
+            Record::parse(
+                &text_of(format!("\u{feff}{}later 1", text.replace('\n', "\r\n")).as_bytes()),
+                true
+            )
+            .unwrap()
+            .text(),
             text
         );
         let h = replica_in(&dir);

@@ -35,8 +35,7 @@ pub(super) const NOTE: &str = "#=";
 /// The words of each line of a side file, without the comment that may end it.
 pub(super) fn lines(text: &str) -> impl Iterator<Item = Vec<&str>> {
     let is_content = |word: &&str| *word == NOTE || !word.starts_with('#');
-    let lines = text.trim_start_matches('\u{feff}').lines();
-    lines.map(move |line| line.split_whitespace().take_while(is_content).collect())
+    text.lines().map(move |line| line.split_whitespace().take_while(is_content).collect())
 }
 
 /// A side file's path and text.

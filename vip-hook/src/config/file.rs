@@ -265,9 +265,10 @@ impl LoginKeys<'_> {
 /// Reads a password: the first line of a file.
 fn read_password(path: &Path) -> Result<String, String> {
     use std::io::Read;
-    let mut text = String::new();
+    let mut bytes = Vec::new();
     let file = std::fs::File::open(path).map_err(|e| e.to_string())?;
-    file.take(MAX_PASSWORD_FILE).read_to_string(&mut text).map_err(|e| e.to_string())?;
+    file.take(MAX_PASSWORD_FILE).read_to_end(&mut bytes).map_err(|e| e.to_string())?;
+    let text = super::decode(&bytes)?;
     let line = redoubt_wire::input::password_text(&text, path).lines().next().unwrap_or_default();
     if line.is_empty() || line.len() > 512 {
         return Err("expected a password of 1 to 512 bytes in the first line".into());

@@ -61,7 +61,7 @@ impl Records {
     /// Says which line is damaged.
     pub fn parse(text: &str) -> Result<Records, String> {
         let (mut node, mut kept) = (None, BTreeMap::new());
-        for (index, line) in text.trim_start_matches('\u{feff}').lines().enumerate() {
+        for (index, line) in text.lines().enumerate() {
             if let Some(note) = line.strip_prefix("#= ") {
                 take_note(&mut kept, note);
             }

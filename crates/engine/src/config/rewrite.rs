@@ -21,7 +21,8 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::path::Path;
 
 use redoubt_wire::directives::rewrite::{self, Wanted};
-use redoubt_wire::directives::{Directive, Values, declared, decoded, is_yaml};
+use redoubt_wire::directives::{Directive, Values, declared, is_yaml};
+use redoubt_wire::input::decoded;
 use redoubt_wire::quoting::{quote, split};
 
 use super::row::{Row, Source, Standing};

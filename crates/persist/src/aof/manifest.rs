@@ -23,7 +23,7 @@ use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::Path;
 
 use redoubt_wire::checksum;
-use redoubt_wire::directives::decoded;
+use redoubt_wire::input::decoded;
 use redoubt_wire::quoting::{quote, split};
 
 use super::sum::ends_with_sum;

@@ -6,8 +6,9 @@ use std::path::Path;
 
 use super::catalog::Catalog;
 use super::users::Users;
+use crate::directives::Directive;
 use crate::directives::check::Check;
-use crate::directives::{Directive, decoded};
+use crate::input::decoded;
 use crate::quoting::quote;
 use crate::replace::{Recovered, recover};
 use crate::{notice, warning};

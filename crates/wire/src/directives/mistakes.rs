@@ -36,6 +36,7 @@ pub fn odd_character(line: &str) -> Option<String> {
     })?;
     let code = u32::from(odd);
     Some(match odd {
+        '\0' => "There is a zero byte, as text in UTF-16 or UTF-32 has; save the file as UTF-8".into(),
         '\u{1b}' => "There are colour codes of a terminal (U+001B); copy the text without its colours".into(),
         '\u{a0}' => format!("There is a no-break space (U+{code:04X}); write an ordinary blank"),
         '\u{3000}' => format!("There is a full-width space (U+{code:04X}); write an ordinary blank"),

@@ -9,7 +9,6 @@
 pub mod check;
 mod command_line;
 pub mod declared;
-mod encoding;
 mod error;
 mod include;
 mod memory;
@@ -23,7 +22,6 @@ use std::path::Path;
 use std::sync::Arc;
 
 pub use command_line::{CommandLine, Sources};
-pub use encoding::decoded;
 pub use error::ConfigError;
 pub(crate) use error::os_text;
 pub use include::{Reread, from_start, is_yaml, load, reread};
@@ -32,6 +30,7 @@ pub use mistakes::{meant, odd_character, suspicion};
 pub(crate) use secrets::holds_password;
 pub use secrets::{hide_in_process_list, show_in_process_list};
 
+use crate::input::decoded;
 use crate::quoting::{quote, split};
 
 /// The file and line of a directive.

@@ -34,7 +34,8 @@ use serde::de::{
 };
 use serde_yaml::Value;
 
-use super::{ConfigError, Directive, Origin, decoded, odd_character};
+use super::{ConfigError, Directive, Origin, odd_character};
+use crate::input::decoded;
 use crate::quoting::split;
 
 /// Directives that add to those of the same name instead of replacing them.

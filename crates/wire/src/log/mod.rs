@@ -24,7 +24,7 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 use std::time::Duration;
 
-use chrono::{Local, SecondsFormat};
+use jiff::ZonedDateTime;
 use queue::{Queue, Sink};
 #[doc(hidden)]
 pub use tracing as __tracing;
@@ -409,7 +409,7 @@ impl Content {
     /// message, part of which may come from a peer, are escaped, so that one event is one line.
     fn redis_line(&self, level: Level) -> String {
         let role = char::from(ROLE.load(Ordering::Relaxed));
-        let time = Local::now().format("%d %b %Y %H:%M:%S%.3f");
+        let time = ZonedDateTime::now().strftime("%d %b %Y %H:%M:%S%.3f");
         format!("{}:{role} {time} {} {}\n", std::process::id(), level.sign(), self.text())
     }
 
@@ -429,7 +429,7 @@ impl Content {
         let mut object = serde_json::Map::new();
         // Insert the event's own fields first, so that none of them can replace a standard one.
         object.extend(self.fields.iter().map(|(name, value)| (name.to_string(), value.as_str().into())));
-        object.insert("time".into(), Local::now().to_rfc3339_opts(SecondsFormat::Millis, false).into());
+        object.insert("time".into(), ZonedDateTime::now().strftime("%FT%T%.3f%:z").to_string().into());
         object.insert("pid".into(), std::process::id().into());
         object.insert("role".into(), role.to_string().into());
         object.insert("level".into(), level.name().into());
@@ -521,8 +521,8 @@ mod tests {
         assert_eq!(&rest[1..], message);
         let (process, time) = header.split_once(' ').unwrap();
         assert_eq!(process, format!("{}:{role}", std::process::id()));
-        let parsed = chrono::NaiveDateTime::parse_from_str(time, "%d %b %Y %H:%M:%S%.3f").unwrap();
-        assert!((Local::now().naive_local() - parsed).num_seconds().abs() < 86_400);
+        let parsed = jiff::civil::DateTime::strptime("%d %b %Y %H:%M:%S%.3f", time).unwrap();
+        assert!(ZonedDateTime::now().datetime().duration_since(parsed).as_secs().abs() < 86_400);
         assert_eq!(time.len(), "22 Nov 2026 04:46:36.123".len());
     }
 

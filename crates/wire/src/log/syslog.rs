@@ -5,7 +5,7 @@ use std::os::unix::net::UnixDatagram;
 use std::path::PathBuf;
 use std::sync::{Mutex, PoisonError};
 
-use chrono::Local;
+use jiff::ZonedDateTime;
 
 use super::Level;
 
@@ -59,7 +59,7 @@ impl Syslog {
             Level::Notice => 5,
             Level::Warning | Level::Nothing => 4,
         };
-        let date = Local::now().format("%b %e %H:%M:%S");
+        let date = ZonedDateTime::now().strftime("%b %e %H:%M:%S");
         let (ident, pid) = (&self.config.ident, std::process::id());
         let priority = self.config.facility.0 * 8 + severity;
         let datagram = format!("<{priority}>{date} {ident}[{pid}]: {message}");

@@ -20,7 +20,7 @@ use redoubt_admin::deployment::Mode;
 use verdict::Verdict;
 
 use super::board::Board;
-use crate::verbs::monitoring::history::local;
+use crate::moment::local;
 
 /// The choice of a page, which is the query of its address.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -85,7 +85,7 @@ pub fn draw(board: &Board, view: &View) -> Markup {
                 div #lost role="alert" hidden { (Tone::Warn) div { b { "This page is out of date." } p #why {} } }
                 noscript { "Without JavaScript this page does not follow the deployment. Reload it to see the present." }
                 main #main { (verdict) (content(board, view)) }
-                footer { "The console changes nothing. Times are in UTC" (local(board.time_ms).format("%:z")) "." }
+                footer { "The console changes nothing. Times are in UTC" (local(board.time_ms).strftime("%:z")) "." }
             }
         }
     }

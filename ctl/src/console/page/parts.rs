@@ -5,7 +5,7 @@ use redoubt_admin::deployment::findings::Gravity;
 use redoubt_admin::terminal::{printable, without_passwords};
 
 use super::View;
-use crate::verbs::monitoring::history::local;
+use crate::moment::local;
 
 /// How good a state is, the worst first. Each tone has a shape as well as a colour.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -86,8 +86,8 @@ pub fn micros(us: u64) -> String {
 
 /// A time of day, with its date unless that is today's.
 pub fn clock(time_ms: u64) -> String {
-    let is_today = local(time_ms).date_naive() == local(redoubt_history::unix_ms()).date_naive();
-    local(time_ms).format(if is_today { "%T" } else { "%F %T" }).to_string()
+    let is_today = local(time_ms).date() == local(redoubt_history::unix_ms()).date();
+    local(time_ms).strftime(if is_today { "%T" } else { "%F %T" }).to_string()
 }
 
 /// `part` of `whole` as a length in SVG.

@@ -94,7 +94,7 @@ impl Memory {
             Err(Damage::LastLine) => &bytes[..bytes.len().saturating_sub(LAST_LINE_BYTES)],
             Err(damage) => return Err(damage.to_string()),
         };
-        Memory::parse(&String::from_utf8_lossy(sound))
+        Memory::parse(&redoubt_wire::input::text_of(sound))
     }
 
     /// What the file says to a node that is about to load `dataset`.
@@ -345,7 +345,10 @@ mod tests {
         let memory = Memory::parse(STORED).unwrap();
         assert_eq!(memory.text(), STORED);
         assert!(memory.terms.settings.is_on() && matches!(memory.claim, Some((_, Holder::Snapshot(..)))));
-        assert_eq!(Memory::parse(&format!("\u{feff}{}", STORED.replace('\n', " # x\r\n"))), Ok(memory));
+        assert_eq!(
+            Memory::from_file(format!("\u{feff}{}", STORED.replace('\n', " # x\r\n")).as_bytes()),
+            Ok(memory)
+        );
         assert_eq!(Memory::parse(&STORED.replace("snapshot", "snap")), Err("line 3 is damaged".into()));
         assert!(Memory::parse("").is_err());
     }

@@ -3,7 +3,8 @@
 use std::path::Path;
 
 use redoubt_wire::directives::rewrite::{self, Wanted};
-use redoubt_wire::directives::{Directive, decoded, is_yaml};
+use redoubt_wire::directives::{Directive, is_yaml};
+use redoubt_wire::input::decoded;
 
 use crate::core::{StateLine, options};
 use crate::driver::settings::Network;

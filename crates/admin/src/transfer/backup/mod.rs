@@ -338,7 +338,7 @@ pub(super) fn unfinished(path: &Path, why: impl std::fmt::Display) -> crate::Err
 
 fn read_json<T: DeserializeOwned>(path: &Path) -> io::Result<T> {
     let text = redoubt_wire::input::read(path)?;
-    Ok(serde_json::from_slice(text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&text))?)
+    Ok(serde_json::from_slice(&redoubt_wire::input::decoded(&text))?)
 }
 
 fn write_json(path: &Path, value: &impl Serialize) -> io::Result<()> {

@@ -6,7 +6,6 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use redoubt_wire::directives;
 use rusty_s3::Credentials;
 use ureq::http::Response;
 use ureq::{Agent, Body};
@@ -196,5 +195,5 @@ pub(super) fn in_file(file: &Path, profile: Option<&str>) -> Attempt<Credentials
 
 fn text_in(file: &Path) -> Attempt<String> {
     let bytes = read_file(file).map_err(|error| Fault { kind: Kind::Lasting, why: error.to_string() })?;
-    Ok(String::from_utf8_lossy(&directives::decoded(&bytes)).into_owned())
+    Ok(redoubt_wire::input::text_of(&bytes))
 }

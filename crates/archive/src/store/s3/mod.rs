@@ -21,7 +21,7 @@ pub use keys::{KEY_NAMES, Role};
 use md5::{Digest, Md5};
 use parking_lot::Mutex;
 use redoubt_admin::pauses::Pauses;
-use redoubt_wire::{directives, input};
+use redoubt_wire::input;
 use rusty_s3::{Bucket, Credentials, S3Action, UrlStyle};
 use ureq::http::Response;
 use ureq::tls::{PemItem, RootCerts, TlsConfig, parse_pem};
@@ -151,7 +151,9 @@ impl S3 {
         if let Some(file) =
             cacert.or_else(|| SYSTEM_AUTHORITIES.map(Path::new).into_iter().find(|it| it.exists()))
         {
-            for item in parse_pem(&directives::decoded(&read_file(file)?)).map_while(|item| item.ok()) {
+            for item in
+                parse_pem(&redoubt_wire::input::decoded(&read_file(file)?)).map_while(|item| item.ok())
+            {
                 if let PemItem::Certificate(certificate) = item {
                     authorities.push(certificate);
                 }

@@ -68,7 +68,7 @@ fn read(name: &Path, named_in: &Path) -> Result<Vec<u8>, String> {
         credential.filter(|path| path.exists()).unwrap_or_else(|| from_start(named_in).with_file_name(name));
     let mut bytes = Vec::new();
     let outcome = File::open(&path).and_then(|file| file.take(MOST_BYTES as u64 + 1).read_to_end(&mut bytes));
-    let text = String::from_utf8_lossy(&bytes);
+    let text = crate::input::text_of(&bytes);
     let line = crate::input::password_text(&text, &path);
     let why = match outcome {
         Err(error) => format!("{}. Make it, and let this user read it", os_text(&error)),

@@ -14,8 +14,8 @@ mod yaml;
 use std::collections::{HashMap, VecDeque};
 use std::path::Path;
 
-use super::encoding::decoded;
 use super::{Directive, is_yaml};
+use crate::input::decoded;
 use crate::quoting::split;
 
 /// The comment above the first line that a rewrite has added.

@@ -127,7 +127,7 @@ impl Site {
 
 /// The virtual IPs in a host's files. A mistake is left to the agent's check.
 pub fn placements(own: &Files) -> Vec<Placement> {
-    let text = own.get(AGENT).map_or("", |text| text.trim_start_matches('\u{feff}'));
+    let text = own.get(AGENT).map_or("", String::as_str);
     if check_nesting(text).is_err() {
         return Vec::new();
     }

@@ -42,14 +42,16 @@ pub struct Arguments {
 }
 
 pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
-    let (mut ssh, now) = (Ssh::new(&args.ssh, ctl.timeout)?, chrono::Local::now());
-    let path =
-        args.out.clone().unwrap_or_else(|| now.format("redoubt-report-%Y%m%d-%H%M%S.txt").to_string().into());
+    let (mut ssh, now) = (Ssh::new(&args.ssh, ctl.timeout)?, jiff::ZonedDateTime::now());
+    let path = args
+        .out
+        .clone()
+        .unwrap_or_else(|| now.strftime("redoubt-report-%Y%m%d-%H%M%S.txt").to_string().into());
     let folder = ctl.file.as_deref().and_then(Folder::around).and_then(|path| Folder::read(&path).ok());
     ctl.out.say(">>> Asking the members");
     let deployment = ctl.inspected();
     let mut text =
-        format!("Report of redoubtctl {}, {}\n", redoubt_wire::build::version(), now.format("%F %T %z"));
+        format!("Report of redoubtctl {}, {}\n", redoubt_wire::build::version(), now.strftime("%F %T %z"));
     match &deployment {
         Ok(it) => {
             text += &section("Status", &status::as_text(it, &ctl.findings(it), true));

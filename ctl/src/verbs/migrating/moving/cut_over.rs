@@ -260,12 +260,12 @@ impl Follower<'_> {
                 ));
             }
         } else {
-            let until = chrono::Local::now()
-                + (Duration::from_millis(job.args.hold_ms).saturating_sub(start.elapsed()));
+            let until = jiff::Zoned::now()
+                .saturating_add(Duration::from_millis(job.args.hold_ms).saturating_sub(start.elapsed()));
             job.say(format_args!(
                 "[WARNING] The source cannot be made to refuse writes. It holds its writes until {}, or until CLIENT UNPAUSE \
                  or a failover. What it takes after that is not moved.",
-                until.format("%H:%M:%S")
+                until.strftime("%H:%M:%S")
             ));
         }
         Ok(())

@@ -3,7 +3,7 @@
 //! A part is small and can be read by itself. So a second look at a large value reads only what differed, and a field
 //! that never stands still does not hide its neighbour that is wrong.
 
-use chrono::{DateTime, SecondsFormat};
+use jiff::Timestamp;
 use redoubt_admin::link::{items, named, text};
 use redoubt_admin::transfer::now_ms;
 use redoubt_engine::commands::hyperloglog::registers_of;
@@ -302,9 +302,9 @@ fn plain(value: &Value) -> String {
 fn moment(time: &Value) -> String {
     match time.as_integer().filter(|ms| *ms >= 0) {
         None => "never".into(),
-        Some(ms) => match DateTime::from_timestamp_millis(ms) {
-            Some(time) => format!("at {}", time.to_rfc3339_opts(SecondsFormat::Millis, true)),
-            None => format!("at {ms} ms"),
+        Some(ms) => match Timestamp::from_millisecond(ms) {
+            Ok(time) => format!("at {time:.3}"),
+            Err(_) => format!("at {ms} ms"),
         },
     }
 }

@@ -7,7 +7,6 @@ pub mod words;
 
 use std::collections::BTreeMap;
 
-use chrono::{DateTime, Local, SecondsFormat};
 use redoubt_admin::deployment::maintenance::span;
 use redoubt_admin::deployment::{Absence, Deployment, Member, Mode, field};
 use redoubt_admin::link::dialer::Dialer;
@@ -237,23 +236,18 @@ pub fn subject(entry: &Entry) -> String {
     }
 }
 
-/// A Unix time in this machine's zone.
-pub fn local(time_ms: u64) -> DateTime<Local> {
-    i64::try_from(time_ms).ok().and_then(DateTime::from_timestamp_millis).unwrap_or_default().into()
-}
-
 fn as_table(entries: &[Entry]) -> String {
     table(&["TIME", "EVENT", "MEMBER", "DETAILS"], entries.iter().map(row))
 }
 
 fn row(entry: &Entry) -> Vec<String> {
-    let time = local(entry.record.time_ms).format("%F %T%.3f").to_string();
+    let time = moment::local(entry.record.time_ms).strftime("%F %T%.3f").to_string();
     vec![time, words::name(&entry.record.event), subject(entry), words::details(&entry.record.event)]
 }
 
 fn as_json(entry: &Entry) -> Value {
     let mut object = json!(entry.record);
-    object["time"] = local(entry.record.time_ms).to_rfc3339_opts(SecondsFormat::Millis, false).into();
+    object["time"] = moment::text(entry.record.time_ms).into();
     object["member"] = subject(entry).into();
     object["seen_by"] = entry.seen_by.iter().map(Address::to_string).collect();
     object["text"] = words::details(&entry.record.event).into();
