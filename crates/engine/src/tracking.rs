@@ -180,7 +180,7 @@ impl Engine {
         }
     }
 
-    /// Notifies the clients in broadcasting mode of the changes since the last call.
+    /// Notifies the clients in broadcasting mode of the changes since the last call, to keys that they may read.
     pub(super) fn broadcast_invalid(&mut self) {
         let mut messages: Vec<(ClientId, Arc<Changed>)> = Vec::new();
         for (prefix, changed) in std::mem::take(&mut self.clients.watch.broadcasts.pending) {
@@ -189,9 +189,10 @@ impl Engine {
             messages.extend(clients.into_iter().flatten().map(|client| (*client, changed.clone())));
         }
         for (client, changed) in messages {
+            let Some(user) = self.clients.sessions.get(client).map(Session::user) else { continue };
             let skips_own = self.tracking_of(client).is_some_and(Tracking::skips_own);
             let foreign = changed.iter().filter(|(_, by)| !skips_own || **by != Some(client));
-            let keys: Vec<&[u8]> = foreign.map(|(key, _)| &**key).collect();
+            let keys: Vec<&[u8]> = foreign.map(|(key, _)| &**key).filter(|key| user.may_read(key)).collect();
             if !keys.is_empty() {
                 self.tell_invalid(client, &Invalid::Keys(&keys));
             }
@@ -412,6 +413,16 @@ mod tests {
         h.run_as(all, "RESET");
         h.run("SET ab 2");
         assert!(pushes(&mut h).is_empty() && h.engine.clients.watch.is_empty());
+    }
+
+    #[test]
+    fn broadcasts_name_no_key_that_the_user_may_not_read() {
+        let mut h = Harness::new();
+        let client = tracker(&mut h, "BCAST");
+        h.run("ACL SETUSER app on nopass ~ok* %W~log +@all");
+        h.run_as(client, "AUTH app any");
+        h.run("MSET ok 1 log 1 secret 1");
+        assert_eq!(pushes(&mut h), [(client, ">2 $10 invalidate *1 $2 ok ".into())]);
     }
 
     #[test]

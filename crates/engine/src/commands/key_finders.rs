@@ -38,7 +38,7 @@ pub(super) fn sort_keys(words: &[&[u8]]) -> Keys {
             b"get" | b"by" => 2,
             b"store" if index + 1 < words.len() => {
                 store = Some(index + 1);
-                1
+                2
             }
             _ => 1,
         };
@@ -51,6 +51,20 @@ pub(super) fn sort_keys(words: &[&[u8]]) -> Keys {
 /// The key of SORT_RO. The keys that BY and GET read depend on the data.
 pub(super) fn sort_ro_keys(_words: &[&[u8]]) -> Keys {
     [KeyRef { position: 1, flags: KeyFlags::RO.with(KeyFlags::ACCESS) }].into()
+}
+
+/// The keys of GEORADIUS and GEORADIUSBYMEMBER, whose options begin at `OPTIONS`: the source, and the last destination.
+pub(super) fn radius_keys<const OPTIONS: usize>(words: &[&[u8]]) -> Keys {
+    let (mut keys, mut store, mut index) = (sort_ro_keys(words), None, OPTIONS);
+    while index + 1 < words.len() {
+        if is(words[index], "store") || is(words[index], "storedist") {
+            index += 1;
+            store = Some(index);
+        }
+        index += 1;
+    }
+    keys.extend(store.map(|position| KeyRef { position, flags: KeyFlags::OW.with(KeyFlags::UPDATE) }));
+    keys
 }
 
 /// The keys of MIGRATE: its third argument or, if that is empty, all arguments after the option KEYS.
@@ -133,6 +147,11 @@ mod tests {
             ("sort k by w_* limit 0 5 get store desc", vec![1]),
             ("sort k by store store a store b", vec![1, 7]),
             ("sort k store", vec![1]),
+            ("sort k store get store b", vec![1, 5]),
+            ("georadius k 1 1 5 km store a store b", vec![1, 9]),
+            ("georadius k 1 1 5 km storedist store asc", vec![1, 7]),
+            ("georadiusbymember k store 5 km store a storedist b", vec![1, 8]),
+            ("xreadgroup noack group g streams streams k >", vec![6]),
             ("sort_ro k by x", vec![1]),
             ("migrate h 1 k 0 10", vec![3]),
             ("migrate h 1 k 0 10 copy", vec![3]),
@@ -141,6 +160,14 @@ mod tests {
             ("migrate h 1 k 0 10 keys a", vec![]),
         ] {
             assert_eq!(positions(call), Some(expected), "{call}");
+        }
+    }
+
+    #[test]
+    fn no_command_relies_on_a_keyword_to_find_its_keys() {
+        for command in COMMANDS.iter().flat_map(|it| it.subcommands.iter().chain([it])) {
+            let searches = command.key_specs.iter().any(|spec| !matches!(spec.begin, BeginSearch::Index(_)));
+            assert!(!searches || command.key_finder.is_some(), "{}", command.name);
         }
     }
 

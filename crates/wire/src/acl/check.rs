@@ -130,6 +130,11 @@ impl User {
         Err(worst)
     }
 
+    /// Whether the user may read this key, and so may learn that it exists.
+    pub fn may_read(&self, key: &[u8]) -> bool {
+        self.selectors().any(|selector| selector.allows_key(key, Access::READ))
+    }
+
     /// Whether one selector allows both the call and this access to every key, as a call needs whose keys depend on the
     /// data.
     pub fn check_with_all_keys(&self, call: &Call<'_>, access: Access) -> bool {

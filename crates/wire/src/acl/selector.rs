@@ -152,7 +152,7 @@ impl Selector {
         Ok(())
     }
 
-    fn allows_key(&self, key: &[u8], access: Access) -> bool {
+    pub(super) fn allows_key(&self, key: &[u8], access: Access) -> bool {
         let fits = |p: &KeyPattern| p.access.has(access) && glob_match(&p.pattern, key, false);
         self.keys.is_all() || self.keys.patterns().iter().any(fits)
     }

@@ -134,9 +134,11 @@ impl CommandSpec {
 
     /// The keys of a call. `None` if the call is malformed, so that its keys cannot be determined.
     pub fn keys_of(&self, words: &[&[u8]]) -> Option<Keys> {
-        let varies = self.key_specs.iter().any(|spec| spec.flags.has(KeyFlags::VARIABLE_FLAGS));
-        let by_specs = if varies { None } else { self.keys_by_specs(words) };
-        by_specs.or_else(|| self.key_finder.map(|find| find(words)))
+        // A spec takes any argument for its keyword, and the first of several. A finder reads the call as its handler does.
+        match self.key_finder {
+            Some(find) => Some(find(words)),
+            None => self.keys_by_specs(words),
+        }
     }
 
     /// The keys that the specs find, if they find them all.

@@ -1,5 +1,6 @@
 //! The specs of the geo commands.
 
+use crate::commands::key_finders::radius_keys;
 use crate::commands::keys::{BeginSearch, FindKeys, KeyFlags, KeySpec, access, key_at};
 use crate::commands::spec::{
     Argument, ArgumentType, CommandSpec, Group, acl, arg, block, command, flag, flags, integer, key, one_of,
@@ -93,6 +94,7 @@ pub static GEORADIUS: CommandSpec = command(
     key_behind("STORE", 6, access![OW UPDATE]),
     key_behind("STOREDIST", 6, access![OW UPDATE]),
 ])
+.key_finder(radius_keys::<6>)
 .deprecated("6.2.0", "`GEOSEARCH` and `GEOSEARCHSTORE` with the `BYRADIUS` argument")
 .args(&[
     key("key", 0),
@@ -159,6 +161,7 @@ pub static GEORADIUSBYMEMBER: CommandSpec = command(
     key_behind("STORE", 5, access![OW UPDATE]),
     key_behind("STOREDIST", 5, access![OW UPDATE]),
 ])
+.key_finder(radius_keys::<5>)
 .deprecated("6.2.0", "`GEOSEARCH` and `GEOSEARCHSTORE` with the `BYRADIUS` and `FROMMEMBER` arguments")
 .args(&[
     key("key", 0),

@@ -1,6 +1,6 @@
 //! Commands on streams.
 
-use crate::commands::keys::{BeginSearch, FindKeys, KeyFlags, KeyRef, KeySpec, Keys, access, key_at};
+use crate::commands::keys::{BeginSearch, FindKeys, KeyRef, KeySpec, Keys, access, key_at};
 use crate::commands::spec::{
     Argument, ArgumentType, CommandSpec, Flags, Group, acl, arg, block, command, flag, flags, integer, key,
     one_of, string,
@@ -403,7 +403,7 @@ fn read_keys(words: &[&[u8]]) -> Keys {
             b"streams" => {
                 let behind = words.len() - index - 1;
                 let keys = if behind.is_multiple_of(2) { behind / 2 } else { 0 };
-                let key = |position| KeyRef { position, flags: KeyFlags::NONE };
+                let key = |position| KeyRef { position, flags: access![RO ACCESS] };
                 return (index + 1..=index + keys).map(key).collect();
             }
             _ => break,
