@@ -7,7 +7,9 @@
 //! | its sender | is admitted if |
 //! |---|---|
 //! | a member | it comes from the member's address, nothing answers there, or what answers there has no proof either |
-//! | an unknown node that knows no proofs | a member has no proof either, or this node is alone and has no slots |
+//! | an unknown node that knows no proofs | a member that is up knows none either, or this node is alone and has no slots |
+//!
+//! Where logins are needed but the nodes have no password for each other, no proof is valid.
 //!
 //! An operator adds any other such node with CLUSTER MEET on a member, which takes a login. Strangers get no answer, so
 //! they learn no member's id. The proof is no defence against somebody who reads the traffic: that takes TLS.
@@ -18,6 +20,7 @@ use hmac::{Hmac, KeyInit, Mac};
 use sha2::Sha256;
 
 use super::id::NodeId;
+use super::members::Node;
 use super::message::{Body, Header, Proof};
 use super::{Cluster, ConnId, Level, Ms, Now};
 
@@ -50,18 +53,31 @@ pub(super) enum Admission {
     Proven,
 }
 
+/// What a member's last answer has shown.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Shown {
+    /// It has the password, as far as this node knows.
+    Proof,
+    OtherPassword,
+    /// It is a node of Redis, Valkey or Redoubt 0.5.
+    NoProofs,
+}
+
 /// A node's state for admitting connections.
 #[derive(Debug, Default)]
 pub(super) struct Door {
     is_protected: bool,
+    /// Clients have to log in, so a stranger is refused even if the nodes have no password to prove.
+    needs_login: bool,
     warned_at: Option<Ms>,
 }
 
 impl Cluster {
-    /// Sets whether protected mode is in force, in which only this host's connections are admitted.
-    pub fn set_protected(&mut self, now: Now, is_protected: bool) {
+    /// Sets whether protected mode is in force, in which only this host's connections are admitted, and whether clients have
+    /// to log in.
+    pub fn set_protected(&mut self, now: Now, is_protected: bool, needs_login: bool) {
         self.look_at_clock(now);
-        self.door.is_protected = is_protected;
+        (self.door.is_protected, self.door.needs_login) = (is_protected, needs_login);
         self.finish();
     }
 
@@ -109,6 +125,11 @@ impl Cluster {
                 "it cannot prove the password. To add a node of Redis, Valkey or Redoubt 0.5, send CLUSTER MEET with its \
                  address to a member",
             )
+        } else if self.config.passwords.is_empty() {
+            Err(
+                "clients have to log in here, and the nodes have no password for each other. Give all nodes the same \
+                 'masterauth', or send CLUSTER MEET with its address to a member",
+            )
         } else {
             Err("it does not know the password. Give all nodes the same 'masterauth'")
         };
@@ -125,15 +146,20 @@ impl Cluster {
     }
 
     fn needs_no_proof(&self, header: &Header, ip: &str) -> bool {
-        if self.config.passwords.is_empty() {
+        if self.config.passwords.is_empty() && !self.door.needs_login {
             return true;
         }
         if let Some(member) = self.members.find(&header.sender).filter(|key| *key != self.me) {
             let member = &self.members[member];
-            return *member.ip == *ip || member.lacks_proof || !member.link.is_some_and(|link| link.up);
+            return *member.ip == *ip
+                || member.shown != Shown::Proof
+                || !member.link.is_some_and(|link| link.up);
         }
         let is_new = self.members.len() == 1 && self.members[self.me].slot_count == 0;
-        header.proof == Proof::Unknown && (is_new || self.members.iter().any(|(_, node)| node.lacks_proof))
+        // A member of ours with another password opens no door, or a change of the password would.
+        let knows_none = |node: &Node| node.shown == Shown::NoProofs && node.link.is_some_and(|link| link.up);
+        let could_prove = header.proof != Proof::Unknown && !self.config.passwords.is_empty();
+        !could_prove && (is_new || self.members.iter().any(|(_, node)| knows_none(node)))
     }
 
     /// Notes whether the node that we have called has a proof. Ends a CLUSTER MEET with one that ought to have.
@@ -152,7 +178,11 @@ impl Cluster {
             return false;
         }
         if node.handshake || node.id == header.sender {
-            node.lacks_proof = lacks_proof;
+            node.shown = match header.proof {
+                Proof::Unknown => Shown::NoProofs,
+                _ if lacks_proof => Shown::OtherPassword,
+                _ => Shown::Proof,
+            };
         }
         true
     }
@@ -281,9 +311,36 @@ mod tests {
     }
 
     #[test]
+    fn a_change_of_the_password_admits_no_stranger() {
+        let mut member = with_password(node(0, at(0)), "secret");
+        let conn = connect(&mut member, 1);
+        hear(&mut member, conn, header_of(node(1, at(0)), Some("former")), pong(vec![]));
+        assert_eq!(meet(&mut member, STRANGER, header_of(newcomer(), None)), None);
+    }
+
+    #[test]
+    fn a_member_of_redis_that_is_down_admits_no_stranger() {
+        let mut member = with_password(node(0, at(0)), "secret");
+        let conn = connect(&mut member, 1);
+        hear(&mut member, conn, header_of(node(1, at(0)), None), pong(vec![]));
+        member.close(conn);
+        assert_eq!(meet(&mut member, STRANGER, header_of(newcomer(), None)), None);
+    }
+
+    #[test]
+    fn logins_without_a_password_of_the_nodes_admit_only_members() {
+        let mut member = with_password(node(0, at(0)), "");
+        member.set_protected(at(0), false, true);
+        for password in [None, Some("")] {
+            assert_eq!(meet(&mut member, STRANGER, header_of(newcomer(), password)), None);
+        }
+        assert!(meet(&mut member, &ip(1), header_of(node(1, at(0)), Some(""))).is_some());
+    }
+
+    #[test]
     fn protected_mode_admits_only_the_loopback() {
         let mut member = with_password(node(0, at(0)), "");
-        member.set_protected(at(0), true);
+        member.set_protected(at(0), true, false);
         assert_eq!(meet(&mut member, STRANGER, header_of(newcomer(), Some(""))), None);
         assert!(meet(&mut member, "127.0.0.1", header_of(newcomer(), Some(""))).is_some());
     }

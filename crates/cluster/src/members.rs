@@ -9,6 +9,7 @@ use redoubt_insync::SilentHost;
 use redoubt_wire::slot_set::SlotSet;
 use slab::Slab;
 
+use super::admission::Shown;
 use super::id::NodeId;
 use super::insync::Marks;
 use super::message::{Flags, Standing, Text};
@@ -89,8 +90,8 @@ pub(super) struct Node {
     pub extensions: bool,
     /// The node understands vote refusals.
     pub refusals: bool,
-    /// The node's last answer did not prove our password (`admission`).
-    pub lacks_proof: bool,
+    /// Whether the node's last answer has proved our password.
+    pub shown: Shown,
     /// The node reads light messages, and takes part in sparse pings.
     pub light: bool,
     /// The node is of our shard, or one of us votes for the other's shard (`watch`).
@@ -173,7 +174,7 @@ impl Node {
             migrate_to: false,
             extensions: false,
             refusals: false,
-            lacks_proof: false,
+            shown: Shown::Proof,
             light: false,
             is_close: false,
             config_epoch: 0,

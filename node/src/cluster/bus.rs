@@ -147,10 +147,11 @@ impl ClusterBus {
             return Err("No bind address is configured, but it is required for the Cluster bus.".into());
         }
         let is_newly_open = |address: &&SocketAddr| !address.ip().is_loopback() && !before.contains(address);
-        let is_guarded = takes == Takes::Tls || !settings::passwords(config).is_empty();
+        let is_guarded =
+            takes == Takes::Tls || config.protected_mode || !settings::passwords(config).is_empty();
         if !is_guarded && let Some(address) = addresses.iter().find(is_newly_open) {
             warning!(
-                "The cluster bus on {address} takes connections without TLS. No password guards it: unless protected mode is in force, whoever \
+                "The cluster bus on {address} takes connections without TLS. No password guards it, so whoever \
                  reaches that port can join the cluster, and take or destroy its data. Set 'masterauth' or 'tls-cluster yes' (docs/security.md)."
             );
         }

@@ -93,7 +93,7 @@ pub struct Member {
     /// The last report to the state machine said that the node is shutting down.
     shuts_down: bool,
     /// Whether protected mode was in force, as last told to the state machine.
-    is_protected: bool,
+    protection: (bool, bool),
     /// The last report to the state machine on the offset of the data that this replica has from its own files.
     loaded_offset: u64,
     /// The last report to the state machine said that this replica follows its master's stream.
@@ -161,7 +161,7 @@ impl Engine {
             owes_offset: false,
             loads: false,
             shuts_down: false,
-            is_protected: false,
+            protection: (false, false),
             loaded_offset: 0,
             is_fed: false,
             standing: (false, false),
@@ -176,11 +176,14 @@ impl Engine {
     fn protect_bus(&mut self) {
         let config = &self.settings.config;
         let has_only_tls = config.tls_cluster && config.port != config.tls_port;
-        let is_protected = self.cluster.is_some() && !has_only_tls && self.is_protected();
+        let is_guarded = self.cluster.is_some() && !has_only_tls && config.protected_mode;
+        let is_protected = is_guarded && self.is_protected();
+        let needs_login = is_guarded && !is_protected;
         if let Some(member) = &mut self.cluster
-            && std::mem::replace(&mut member.is_protected, is_protected) != is_protected
+            && std::mem::replace(&mut member.protection, (is_protected, needs_login))
+                != (is_protected, needs_login)
         {
-            member.visit(|cluster, now| cluster.set_protected(now, is_protected));
+            member.visit(|cluster, now| cluster.set_protected(now, is_protected, needs_login));
         }
     }
 
