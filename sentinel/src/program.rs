@@ -199,6 +199,7 @@ pub(crate) fn enter(directives: &[Directive]) -> Result<(), ConfigError> {
 }
 
 fn open_log(settings: &Settings, directives: &[Directive]) -> Result<(), String> {
+    redoubt_wire::service::keep_files_from_others();
     log::init(log::Config {
         level: settings.loglevel,
         role: log::Role::Sentinel,
@@ -224,7 +225,6 @@ async fn serve(
     service: Service,
     background: bool,
 ) -> Result<i32, String> {
-    redoubt_wire::service::keep_files_from_others();
     let ledger = files.declared.as_ref().map(|declared| &declared.ledger);
     let acl = Acl::at_start(&settings.acl, config.globals.requirepass.as_deref(), ledger)?;
     let (events, queue) = tokio::sync::mpsc::unbounded_channel();

@@ -4,9 +4,12 @@
 //! and sent to every other Sentinel.
 //!
 //! A hello proves nothing by itself, so its weight depends on the way it came. A *direct* one comes from a client that has
-//! the right to PUBLISH here, and under `strict-trust` has proved to be a Sentinel: it is believed. One that came through
+//! the right to PUBLISH here, and under `strict-trust` has proved to be a Sentinel: it is believed. Without a password,
+//! only known Sentinels have that right. One that came through
 //! a node may be anybody's. It moves the master only to a node that we know from the nodes themselves, and under
 //! `strict-trust` it is no more than a reason to call its sender (`introductions.rs`).
+
+use std::net::IpAddr;
 
 use super::link::{LinkKey, Pending};
 use super::links::HELLO_CHANNEL;
@@ -120,6 +123,17 @@ impl Core {
             self.note_watcher(key, hello.master, hello.master_host, hello.master_port);
         }
         self.hello(text, false, now);
+    }
+
+    /// Whether a hello that anybody may have sent from `source` is that of a Sentinel which we know at that address. We get
+    /// to know Sentinels through the nodes, which may demand a password.
+    pub fn admits_hello(&mut self, text: &[u8], source: IpAddr) -> bool {
+        let Some(hello) = str::from_utf8(text).ok().and_then(Hello::parse) else { return false };
+        let Some(m) = self.index_by_name(hello.master) else { return false };
+        // A Sentinel that was forgotten and has returned is met again when a node passes its hello on.
+        self.masters[m].pruned.retain(|id| id != hello.run_id);
+        let Some(peer) = self.masters[m].peers.get(hello.run_id) else { return false };
+        peer.me.addr.is(hello.host, hello.port) && peer.me.addr.is(&source.to_string(), hello.port)
     }
 
     /// Handles another Sentinel's hello message; `direct` if that Sentinel sent it to us itself.

@@ -87,6 +87,16 @@ impl Driver {
         if spec.parent != Some("client") {
             client.tracking.end_caching();
         }
+        if spec.name == "publish"
+            && self.settings.protected_mode.is_none()
+            && let Some(source) = Acl::guest_address(client)
+            && !self.core.admits_hello(&argv[2], source)
+        {
+            // A new Sentinel sends its hello before we have met it through a node, so this is no error.
+            let mut reply = Reply::new(protocol);
+            reply.integer(0);
+            return self.then(id, Then::Reply(reply), now);
+        }
         if (spec.parent, spec.name) == (Some("sentinel"), "config")
             && let Some(then) = self.config(id, &argv[2..], protocol)
         {

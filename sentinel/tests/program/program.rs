@@ -209,20 +209,24 @@ fn with_netns_and_redis_cli_protected_mode_turns_away_who_comes_from_elsewhere()
 #[ignore = "needs namespaces: tests/run --full"]
 fn with_netns_and_redis_cli_other_hosts_cannot_change_a_sentinel_without_a_password() {
     let dir = tempfile::tempdir().unwrap();
-    let script = r#"ip link set lo up && ip addr add 10.0.0.1/32 dev lo || exit 1
+    let script = r#"ip link set lo up && ip addr add 10.0.0.1/24 dev lo || exit 1
         printf "port 26379\nlogfile $1/log\nsentinel monitor m 127.0.0.1 1 2\n$2" >"$1/sentinel.conf"
         for start in first rewritten; do
             "$0" "$1/sentinel.conf" &
             until redis-cli -p 26379 SENTINEL FLUSHCONFIG >/dev/null 2>&1; do kill -0 $! || exit 1; sleep 0.01; done
-            redis-cli -h 10.0.0.1 -p 26379 SENTINEL GET-MASTER-ADDR-BY-NAME m | head -n 1
-            redis-cli -h 10.0.0.1 -p 26379 SENTINEL SET m quorum 1 | head -n 1 | cut -d ' ' -f 1
+            # A call to 10.0.0.2 comes from 10.0.0.1, as if that were another host.
+            redis-cli -h 10.0.0.2 -p 26379 PUBLISH __sentinel__:hello "10.0.0.1,1,a,50,m,10.0.0.9,1,50" >/dev/null
+            redis-cli -h 10.0.0.2 -p 26379 SENTINEL GET-MASTER-ADDR-BY-NAME m | head -n 1
+            for host in 10.0.0.2 10.0.0.1; do
+                redis-cli -h $host -p 26379 SENTINEL SET m quorum 1 | head -n 1 | cut -d ' ' -f 1
+            done
             kill $!; wait
         done"#;
-    for (lines, answer) in [("", "DENIED"), ("protected-mode no\n", "OK")] {
+    for (lines, answers) in [("", "127.0.0.1\nDENIED\nOK\n"), ("protected-mode no\n", "10.0.0.9\nOK\nOK\n")] {
         let mut command = Command::new("unshare");
         command.args(["-rn", "sh", "-c", script, OURS]).arg(dir.path()).arg(lines);
         let output = String::from_utf8(command.output().unwrap().stdout).unwrap();
-        assert_eq!(output, format!("127.0.0.1\n{answer}\n").repeat(2));
+        assert_eq!(output, answers.repeat(2));
     }
 }
 

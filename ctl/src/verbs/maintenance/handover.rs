@@ -356,12 +356,19 @@ fn request(
     let needs_name = rivals.any(|node| choice == Choice::Named || deployment.disadvantage_of(node).is_some());
     let with_name = sentinels.iter().filter(|one| one.member.is_redoubt()).map(|one| (one, &words[..]));
     let without = sentinels.iter().filter(|_| !needs_name).map(|one| (one, &words[..4]));
+    let mut denial = None;
     for (sentinel, words) in with_name.chain(without) {
         let link = ctl.connect_sentinel(&sentinel.member.address)?;
         let reply = link.try_words(words)?;
-        if !is_error(&reply, "syntax error") && !is_error(&reply, "wrong number of arguments") {
+        // A Sentinel without a password obeys only its own host, which may be this one.
+        if is_error(&reply, "DENIED") {
+            denial = Some(printable_error!("{} replied: {}", link.address, text(&reply)));
+        } else if !is_error(&reply, "syntax error") && !is_error(&reply, "wrong number of arguments") {
             return refusal(&link, reply);
         }
+    }
+    if let Some(denial) = denial {
+        return Err(denial);
     }
     Err(if needs_name && !sentinels.is_empty() {
         "No Sentinel can be told the successor. Leave --to out, or upgrade to a current redoubt-sentinel. \

@@ -197,6 +197,7 @@ fn start(mut args: Vec<OsString>) -> Result<ExitCode, String> {
 }
 
 fn open_log(config: &Config, directives: &[Directive]) -> Result<(), String> {
+    redoubt_wire::service::keep_files_from_others();
     let level = log_level(config.loglevel);
     let format = log_format(config.log_format);
     let role = if config.replicaof.is_some() { log::Role::Replica } else { log::Role::Master };

@@ -48,7 +48,6 @@ pub(super) async fn run(
     background: bool,
     restores: bool,
 ) -> Result<ExitCode, String> {
-    redoubt_wire::service::keep_files_from_others();
     // Take these descriptors before any client can use up the spare ones.
     let alarms = (Alarm::new()?, Alarm::new()?);
     let hangups = signal(SignalKind::hangup()).map_err(|e| format!("Can't watch for signals: {e}"))?;

@@ -243,3 +243,14 @@ fn what_was_said_of_a_master_before_it_was_promoted_again_does_not_make_a_quorum
     solo.run(1_500);
     assert_eq!(solo.count("+odown"), 1, "the others see it up: {:?}", solo.events);
 }
+
+#[test]
+fn without_a_password_only_a_known_sentinel_announces_a_master_and_only_from_its_address() {
+    let solo = &mut Solo::new(2, 2, &[]);
+    let mut admits = |text: &str, from: &str| solo.core.admits_hello(text.as_bytes(), from.parse().unwrap());
+    let hello = |n| super::solo::hello_text(n, 50, 9, 50);
+    assert!(admits(&hello(1), &peer(1)));
+    assert!(!admits(&hello(1), "192.0.2.1"));
+    assert!(!admits(&hello(1).replace(&peer(1), "192.0.2.1"), &peer(1)));
+    assert!(!admits(&hello(5), &peer(5)));
+}

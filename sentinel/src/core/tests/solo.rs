@@ -450,7 +450,7 @@ pub(super) fn loading() -> Value {
     Value::Error(b"LOADING Redis is loading the dataset in memory".to_vec())
 }
 
-fn hello_text(n: usize, epoch: u64, master: usize, config_epoch: u64) -> String {
+pub(super) fn hello_text(n: usize, epoch: u64, master: usize, config_epoch: u64) -> String {
     format!("{},26379,{},{epoch},m,{},6379,{config_epoch}", peer(n), peer_id(n), node(master))
 }
 

@@ -27,7 +27,7 @@ pub(super) fn check(spec: &CommandSpec) -> Result<(), String> {
         return Ok(());
     }
     Err(format!(
-        "DENIED This Sentinel has no password, so it takes '{full_name}' only on the loopback. To allow it from other hosts, \
+        "DENIED This Sentinel has no password, so it takes '{full_name}' only from its own host. To allow it from other hosts, \
          set 'requirepass' in its configuration file, or 'protected-mode no' where the network itself is closed."
     ))
 }

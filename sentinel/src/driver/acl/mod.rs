@@ -8,6 +8,7 @@ mod catalog;
 mod guests;
 mod settings;
 
+use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::SystemTime;
@@ -148,10 +149,18 @@ impl Acl {
     /// # Errors
     /// Fails with the error that the client gets.
     pub(super) fn permit_guest(client: &Client, spec: &CommandSpec) -> Result<(), String> {
-        let is_guest = !client.remote.is_local
-            && &**client.user.name() == DEFAULT_USER
-            && client.user.needs_no_password();
-        if is_guest { guests::check(spec) } else { Ok(()) }
+        if Acl::guest_address(client).is_some() { guests::check(spec) } else { Ok(()) }
+    }
+
+    /// The address of such a client. One that calls from the address which it has called is on this host.
+    pub(super) fn guest_address(client: &Client) -> Option<IpAddr> {
+        if client.remote.is_local || &**client.user.name() != DEFAULT_USER || !client.user.needs_no_password()
+        {
+            return None;
+        }
+        let ip = |addr: &str| addr.parse::<SocketAddr>().map_or(IpAddr::from([0; 4]), |addr| addr.ip());
+        let from = ip(&client.remote.addr);
+        (from.is_unspecified() || from != ip(&client.remote.laddr)).then_some(from)
     }
 
     /// Checks a call against the rules of the client's user, and logs a denial.
