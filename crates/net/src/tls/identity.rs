@@ -2,7 +2,8 @@
 //!
 //! Under a shared authority, anybody with a certificate could otherwise answer at a node's address. As in Redis 8.12, the
 //! certificate has to name the host, unless `tls-expected-peer-name` names the members. Many deployments have one
-//! certificate for all hosts, without their addresses, so a name of the caller's own certificate will do as well.
+//! certificate for all hosts, without their addresses, so a name of the caller's own certificate will do as well. Only
+//! `localhost` will not, which any certificate may have.
 
 use std::io::{self, ErrorKind};
 use std::net::IpAddr;
@@ -24,7 +25,13 @@ impl Certificates {
             return Err(io::Error::new(ErrorKind::InvalidData, "it shows no certificate"));
         };
         let mut names = vec![settings.server_name.clone().unwrap_or_else(|| host.into())];
-        names.extend(loaded.own_certificates().flat_map(Certificate::names).cloned());
+        names.extend(
+            loaded
+                .own_certificates()
+                .flat_map(Certificate::names)
+                .filter(|name| *name != "localhost")
+                .cloned(),
+        );
         if shown.addresses.contains(&ip) || shown.has_name_in(&names) {
             return Ok(());
         }
@@ -57,6 +64,8 @@ mod tests {
                 .is_ok()
         };
         assert!(accepts(&own, "node", &["10.0.0.1"], "10.0.0.1"));
+        let local = authority.equip(folder.path(), "admin", &["localhost"]).unwrap();
+        assert!(!accepts(&local, "app", &["localhost"], "10.0.0.1"));
         assert!(accepts(&own, "node", &["*.db.example"], "one.db.example"));
         assert!(accepts(&own, "all-hosts", &[], "10.0.0.1"));
         assert!(accepts(&own, "application", &[], "127.0.0.1"));
