@@ -160,12 +160,11 @@ impl Engine {
     /// each, so evicting for them would empty the dataset.
     ///
     /// Nor does it bound what clients hold beyond `maxmemory-clients`, which is about to be freed, or buffers that no client uses.
-    /// And no key is evicted for owed replies, up to the quarter of `maxmemory` that they may take beyond it (`room.rs`).
+    /// And no key is evicted for owed replies, which have a limit of their own (`room.rs`).
     pub fn not_counted_for_evict(&self) -> usize {
         let config = &self.settings.config;
         let evicts = config.maxmemory_policy != MaxmemoryPolicy::NoEviction;
-        let owed =
-            if evicts { self.clients.sessions.owed_bytes.min(config.maxmemory as usize / 4) } else { 0 };
+        let owed = if evicts { self.clients.sessions.owed_bytes } else { 0 };
         self.replication.feed.stream().surplus_bytes()
             + owed
             + self.clients.sessions.leaving_bytes

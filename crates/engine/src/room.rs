@@ -8,24 +8,28 @@
 //! a limit from destroying data:
 //!
 //! 1. **A command, transaction or script is refused only before its first write.** From then on it has the host's memory.
-//! 2. **A client that has written is *owed* its replies**, and is not closed for their size. The more all such clients
+//! 2. **A client that has removed data is *owed* its replies**, and is not closed for their size. The more all such clients
 //!    leave unread, the less room new commands get.
 //! 3. **No write follows a refused read** in a transaction or a pipeline, since it may delete what the read was to fetch.
+//!    That also holds for the part of a pipeline that arrives later (`room/unread.rs`).
 
 #[cfg(test)]
 mod tests;
 mod transaction;
+mod unread;
 
 use redoubt_wire::resp::reply::Reply;
 
 use crate::Engine;
 use crate::commands::spec::Flags;
 use crate::commands::{Command, client};
-use crate::config::Share;
+use crate::config::{MaxmemoryPolicy, Share};
 use crate::error::{CommandError, Handled};
 use crate::execute::{Caller, Executed};
 use crate::request::Output;
+use crate::scripts::NO_MEMORY;
 use crate::session::{Class, ClientId, Session};
+pub(crate) use unread::Unread;
 
 /// The room under any `maxmemory-clients`. A socket can take this much at once, and the client then holds nothing.
 const LEAST_BYTES: usize = 8 << 20;
@@ -37,7 +41,7 @@ const REFUSAL: &str = "OOM The command needs more than";
 /// The error of a write that follows such a refusal.
 pub(crate) const AFTER_REFUSAL: CommandError = CommandError(std::borrow::Cow::Borrowed(
     "OOM The write is refused, since it follows a command that was refused for lack of memory, and might delete what that \
-     command was to read.",
+     command was to read. Read it in smaller parts, or repeat the write in 10 s.",
 ));
 
 /// The time after which replies to blocked clients count as sent, although the driver has not said so.
@@ -48,6 +52,8 @@ const ANSWERS_MS: u64 = 1000;
 pub(crate) struct Budget {
     room: usize,
     spent: usize,
+    /// The bytes that the first element of a pop may take. A job that no worker can pop would block its queue.
+    first_room: usize,
     /// The reply becomes values of Lua.
     is_for_lua: bool,
 }
@@ -56,7 +62,7 @@ impl Budget {
     pub const UNLIMITED: Budget = Budget::of(usize::MAX);
 
     pub const fn of(room: usize) -> Budget {
-        Budget { room, spent: 0, is_for_lua: false }
+        Budget { room, spent: 0, first_room: 0, is_for_lua: false }
     }
 
     /// The part of this budget that elements may take which are removed, and so have to fit into `reply`.
@@ -65,7 +71,8 @@ impl Budget {
             // Nobody would hear of a refusal, so the transaction stays whole.
             return self;
         }
-        Budget { is_for_lua, ..Budget::of(self.room.min(reply.room())) }
+        let first_room = if is_for_lua { 0 } else { reply.room() };
+        Budget { first_room, is_for_lua, ..Budget::of(self.room.min(reply.room())) }
     }
 
     /// Whether it is worth while to measure anything.
@@ -85,13 +92,21 @@ impl Budget {
     /// first element, and may be half empty after later ones.
     #[inline]
     pub fn spend_on_reply(&mut self, len: usize) -> Handled {
-        self.spend(if self.is_for_lua || self.spent == 0 { len + 80 } else { 2 * (len + 16) })
+        self.spend_on_element(len, 0)
     }
 
     /// Counts an element of `len` bytes that is copied, and then goes into the reply.
     #[inline]
     pub fn spend_on_copy(&mut self, len: usize) -> Handled {
-        self.spend_on_reply(len).and_then(|()| self.spend(len + 32))
+        self.spend_on_element(len, len + 32)
+    }
+
+    #[inline]
+    fn spend_on_element(&mut self, len: usize, copy_bytes: usize) -> Handled {
+        let is_first = self.spent == 0;
+        let bytes = copy_bytes + if self.is_for_lua || is_first { len + 80 } else { 2 * (len + 16) };
+        let spent = self.spend(bytes);
+        if is_first && bytes <= self.first_room { Ok(()) } else { spent }
     }
 }
 
@@ -106,7 +121,7 @@ fn refusal(room: usize) -> CommandError {
 /// Whether an encoded reply says that its command or script has lacked room.
 pub fn is_refusal(reply: &[u8]) -> bool {
     let Some(error) = reply.strip_prefix(b"-") else { return false };
-    error.starts_with(REFUSAL.as_bytes()) || memchr::memmem::find(error, b"not enough memory").is_some()
+    error.starts_with(REFUSAL.as_bytes()) || error.starts_with(NO_MEMORY.as_bytes())
 }
 
 impl Command {
@@ -184,8 +199,8 @@ impl Engine {
         (self.driver.host_bytes.saturating_sub((self.driver.memory_used)()) / 2).max(LEAST_BYTES)
     }
 
-    /// The bytes by which the owed replies may still grow. They may take what the data leave of `maxmemory`, and a
-    /// quarter of it again.
+    /// The bytes by which the owed replies may still grow. They may take a quarter of `maxmemory`, and what the data leave
+    /// of it. A node that evicts fills that with data sooner or later, so there it does not count.
     #[inline]
     fn may_still_owe(&self) -> usize {
         let (config, owed) = (&self.settings.config, self.clients.sessions.owed_bytes);
@@ -193,7 +208,12 @@ impl Engine {
             return usize::MAX;
         }
         let maxmemory = config.maxmemory as usize;
-        let unused = maxmemory.saturating_sub((self.driver.memory_used)().saturating_sub(owed));
+        let unused = match config.maxmemory_policy {
+            MaxmemoryPolicy::NoEviction => {
+                maxmemory.saturating_sub((self.driver.memory_used)().saturating_sub(owed))
+            }
+            _ => 0,
+        };
         let beyond = (maxmemory / 4).max(config.clients_limit().unwrap_or(0)).max(2 * LEAST_BYTES);
         unused.saturating_add(beyond).saturating_sub(owed)
     }
@@ -207,7 +227,7 @@ impl Engine {
     pub(crate) fn may_begin_writes(&self) -> Handled {
         if self.running.has_limited_room() && self.owes_too_much() {
             return Err(CommandError::new(
-                "OOM Unread replies to writes have filled the node's memory. CLIENT LIST shows who holds them, as omem: let \
+                "OOM Unread replies to pops have filled the node's memory. CLIENT LIST shows who holds them, as omem: let \
                  those clients read, or close them.",
             ));
         }

@@ -21,7 +21,12 @@ use super::dismissal::Dismissal;
 use super::notifications::Move;
 use super::pubsub::Subscriptions;
 use super::transaction::Transaction;
+use crate::commands::spec::Flags;
 use crate::config::{OutputLimit, OutputLimits};
+use crate::room::Unread;
+
+/// The time for which a client stays owed after it has removed data, although its socket has taken the replies.
+const OWED_MS: i64 = 10_000;
 
 /// A client's id: unique as long as the process lives, as in CLIENT ID.
 pub type ClientId = u64;
@@ -132,8 +137,14 @@ pub struct Session {
     pub write_offset: u64,
     /// The client's last command has removed data (`removal.rs`), and the driver has not taken note yet.
     pub(crate) has_removed: bool,
-    /// The client has written since the driver last found all its replies sent (`room.rs`).
+    /// The client has removed data, and may not have read the replies yet (`room.rs`).
     pub is_owed: bool,
+    /// The Unix time at which it last did so.
+    pub(crate) removed_at_ms: i64,
+    /// The key of a refused read, which the client's writes must not destroy.
+    pub(crate) unread: Option<Unread>,
+    /// The key of the last command that has left its work to the driver, which may yet refuse it.
+    pub(crate) unanswered: Option<Unread>,
     /// A command of the client's current pipeline was refused for lack of room, so its further writes are too.
     pub was_refused: bool,
     /// Bytes of unparsed requests and of unsent replies, as the driver last reported them.
@@ -204,6 +215,9 @@ impl Session {
             write_offset: 0,
             has_removed: false,
             is_owed: false,
+            removed_at_ms: 0,
+            unread: None,
+            unanswered: None,
             was_refused: false,
             buffers: Buffers::default(),
         }
@@ -251,6 +265,26 @@ impl Session {
     /// The letters of the client's capabilities, as CLIENT LIST shows them.
     pub fn capabilities(&self) -> &'static str {
         if self.follows_redirects { "r" } else { "" }
+    }
+
+    /// Notes that the socket has taken all replies. The kernel may hold them for a slow client, and drops them if the
+    /// connection is reset, so the client stays owed for a while.
+    #[inline]
+    pub fn note_empty_output(&mut self, now_ms: i64) {
+        self.is_owed &= now_ms - self.removed_at_ms < OWED_MS;
+    }
+
+    /// Notes that the driver's work for the last command has lacked room. `is_in_pipeline` if more input has arrived.
+    pub fn note_late_refusal(&mut self, is_in_pipeline: bool) {
+        self.was_refused |= is_in_pipeline;
+        self.unread = self.unanswered.take().or(self.unread);
+    }
+
+    /// Whether this call has to be refused, since it might delete what a refused command was to read.
+    #[inline]
+    pub(crate) fn follows_refusal(&self, command: &Command, args: &[&[u8]], now_ms: i64) -> bool {
+        self.was_refused && command.has(Flags::WRITE)
+            || self.unread.is_some_and(|unread| unread.forbids(command, args, now_ms))
     }
 
     /// Notes that all of the client's input is executed, so that its next command probably begins a new pipeline.

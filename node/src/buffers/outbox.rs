@@ -212,7 +212,7 @@ impl Outbox {
         self.state.lock().unsent = bytes;
     }
 
-    /// Notes that the connection holds replies to writes (`crates/engine/src/room.rs`).
+    /// Notes that the connection holds replies to removals (`crates/engine/src/room.rs`).
     pub fn owe(&self) {
         self.state.lock().is_owed = true;
     }
@@ -223,7 +223,7 @@ impl Outbox {
         state.is_owed &= state.answered;
     }
 
-    /// Whether replies to writes wait here or in the connection.
+    /// Whether replies to removals wait here or in the connection.
     pub fn is_owed(&self) -> bool {
         self.state.lock().is_owed
     }
@@ -244,7 +244,7 @@ impl Outbox {
     }
 
     /// Ends a blocked client's wait. An answer keeps its order among the bytes that others send, and waits for
-    /// `removal` if it carries removed data. It `is_owed` if its command has written.
+    /// `removal` if it carries removed data. It `is_owed` if its command has removed any.
     pub fn unblock(&self, how: EndOfWait, removal: Option<Hold>, is_owed: bool) {
         let mut state = self.state.lock();
         match how {

@@ -64,8 +64,11 @@ impl<S: Socket> Connection<S> {
 
     /// Waits for a moment, or until the client has read its replies. Returns whether the connection stays open.
     pub(super) async fn wait_for_reader(&mut self) -> bool {
-        match timeout(Duration::from_secs(1), self.wait(READ_BYTES, 0)).await {
+        // Many libraries read nothing until they have sent their whole pipeline.
+        let most = if self.input_ended { 0 } else { usize::MAX };
+        match timeout(Duration::from_secs(1), self.wait(READ_BYTES, most)).await {
             Ok(Event::Close(Close::Now)) => return false,
+            Ok(Event::Read) if self.has_sent_too_much() => return false,
             Ok(Event::Close(Close::AfterReplies)) => self.closing = true,
             Ok(_) | Err(_) => {}
         }

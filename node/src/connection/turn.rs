@@ -111,7 +111,9 @@ impl<S: Socket> Connection<S> {
             ..replies.buffers(self.unsent)
         };
         batch.session().blocked = false;
-        batch.session().is_owed &= self.may_be_owed;
+        if !self.may_be_owed {
+            batch.session().note_empty_output(now_ms);
+        }
         self.limit = *batch.output_limit();
         let mut turn = TurnEnd::More;
         let first = replies.position();

@@ -100,10 +100,9 @@ impl<S: Socket> Connection<S> {
                 }
             };
             if is_refusal(&bytes)
-                && !self.pending_input().is_empty()
                 && let Some(session) = shared.visit().engine.clients.sessions.get_mut(self.client.id)
             {
-                session.was_refused = true;
+                session.note_late_refusal(!self.pending_input().is_empty());
             }
             if let (Some(work), false) = (&mut self.work, silent) {
                 let hold = sees_keys.then(|| hold_late_answer(&shared)).flatten();
@@ -224,7 +223,7 @@ impl<S: Socket> Connection<S> {
     }
 
     /// Whether more input waits than `client-query-buffer-limit` allows, which is logged.
-    fn has_sent_too_much(&self) -> bool {
+    pub(super) fn has_sent_too_much(&self) -> bool {
         let input = self.pending_input();
         if input.len() <= AHEAD_BYTES {
             return false;

@@ -5,7 +5,7 @@
 //! to it. Nothing reports when they shrink, so the sum is an upper bound. All clients are measured again before any is
 //! closed. Messages that several clients share count once, and are divided among their holders only then.
 //!
-//! A client that is owed replies to its writes is not closed, since they may be the only copy of a job. The engine gets
+//! A client that has removed data is not closed, since its replies may be the only copy of a job. The engine gets
 //! the sum of these clients, and leaves less room to new commands instead (`crates/engine/src/room.rs`).
 
 use std::collections::HashMap;
@@ -301,6 +301,25 @@ mod tests {
         stage.run("CONFIG SET maxmemory-clients auto");
         assert_eq!(closed_at(|| 23_000_000), 1);
         assert_eq!(stage.run("EXISTS k"), ":1\r\n", "no key goes for a buffer that is about to be freed");
+    }
+
+    #[tokio::test]
+    async fn a_worker_that_reads_only_after_its_whole_pipeline_gets_all_its_jobs() {
+        let (stage, job) = (Stage::new(Config::default()), "x".repeat(100_000));
+        (0..300).for_each(|_| drop(stage.run(&format!("RPUSH jobs {job}"))));
+        stage.run("CONFIG SET maxmemory 20000000");
+        stage.shared.lock().engine.driver.memory_used = || 40_000_000;
+        let (mut connection, _, mut worker) = stage.connect();
+        tokio::spawn(async move { connection.serve().await });
+        let pipeline = format!("LPOP jobs\r\nEXISTS {}\r\n", &job[..20_000]).repeat(300);
+        let exchange = async {
+            worker.write_all(pipeline.as_bytes()).await.unwrap();
+            let expected = format!("$100000\r\n{job}\r\n:0\r\n").repeat(300);
+            let mut seen = vec![0; expected.len()];
+            worker.read_exact(&mut seen).await.unwrap();
+            assert!(seen == expected.as_bytes());
+        };
+        tokio::time::timeout(Duration::from_secs(120), exchange).await.expect("the node goes on reading");
     }
 
     #[tokio::test]

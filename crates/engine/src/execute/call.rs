@@ -6,11 +6,10 @@ use redoubt_wire::resp::reply::Reply;
 
 use super::{Caller, Executed};
 use crate::Engine;
-use crate::commands::spec::Flags;
 use crate::commands::{Command, Cx};
 use crate::error::Handled;
 use crate::request::{Hole, Task};
-use crate::room::is_refusal;
+use crate::room::{Unread, is_refusal};
 use crate::session::Session;
 
 impl Engine {
@@ -36,7 +35,10 @@ impl Engine {
             self.running.commits - commits,
             self.running.effects_seen - effects
         );
-        session.is_owed |= self.running.effects_seen > effects && command.has(Flags::WRITE);
+        // Even a DEL of its own may follow the read that has fetched the data.
+        if self.running.effects_seen > effects && command.removes.applies_to(args, Caller::Exec) {
+            (session.is_owed, session.removed_at_ms) = (true, self.running.now_ms);
+        }
         if self.changes.is_on() {
             self.note_command(command, args);
             session.has_removed |=
@@ -56,10 +58,19 @@ impl Engine {
             result.is_err() || reply.buf.get(start) == Some(&b'-') && self.running.holes.len() == holes;
         if failed {
             self.fail(result, start, holes, reply);
-            // A pop that is refused leaves its data where they are, and no later write counts on its reply.
-            session.was_refused |= self.running.has_limited_room()
-                && !command.removes.applies_to(args, caller)
-                && is_refusal(&reply.buf[start..]);
+        }
+        if reply.is_cut() || failed && self.running.has_limited_room() && is_refusal(&reply.buf[start..]) {
+            session.unread = Unread::of(command, args, self.running.now_ms).or(session.unread);
+            // Further pops may follow a refused one, since each delivers what it removes.
+            session.was_refused |= !reply.is_cut() && !command.removes.applies_to(args, caller);
+        } else if !failed
+            && let Some(unread) = session.unread
+            && unread.ends_with(command, args, self.running.now_ms)
+        {
+            session.unread = None;
+        }
+        if self.running.holes.len() > holes && self.running.has_limited_room() {
+            session.unanswered = Unread::of(command, args, self.running.now_ms);
         }
         let tick = (self.driver.ticks)();
         let mut spent = tick.saturating_sub(std::mem::replace(&mut self.running.last_tick, tick));

@@ -232,8 +232,8 @@ fn a_command_that_could_not_deliver_or_hold_what_it_takes_is_refused_and_changes
     let mut h = full_of_values();
     let changes = h.engine.figures.stats.dirty;
     let lines = "LPOP l 12; RPOP l 12; LMPOP 1 l LEFT COUNT 12; BLMPOP 0 1 l LEFT COUNT 12; SPOP s 11; SPOP s 12; ZPOPMIN z 12;
-        ZMPOP 1 z MAX COUNT 12; BZMPOP 0 1 z MIN COUNT 12; HGETDEL h FIELDS 9 0 1 2 3 4 5 6 7 8; GETDEL long; GETSET long v;
-        SET long v GET; LMOVEM l to LEFT LEFT COUNT 12 BULK;
+        ZMPOP 1 z MAX COUNT 12; BZMPOP 0 1 z MIN COUNT 12; HGETDEL h FIELDS 9 0 1 2 3 4 5 6 7 8;
+        LMOVEM l to LEFT LEFT COUNT 12 BULK;
         SUNION s; SDIFF s; SORT l ALPHA LIMIT 0 1; SORT many BY nosort LIMIT 0 1; LCS long none; ZUNION 1 many;
         ZINTER 1 many; ZDIFF 1 many; GEOSEARCH many FROMLONLAT -179 -85 BYRADIUS 999 km COUNT 1";
     for line in lines.split(';').map(str::trim) {
@@ -334,7 +334,7 @@ fn a_read_behind_the_last_write_of_a_transaction_is_refused_alone() {
 fn no_write_follows_a_refused_read() {
     for lines in [
         "SORT_RO l BY nosort GET # GET # LIMIT 0 12; DEL l",
-        "INCR n; MGET k k k k k k k k k k; LTRIM l 1 0",
+        "RPOP l; RPUSH l last; MGET k k k k k k k k k k; LTRIM l 1 0",
         "MULTI; SORT_RO l ALPHA; EXEC; MULTI; DEL l; EXEC",
         "EVAL \"redis.pcall('sort_ro', 'l', 'alpha') return redis.call('del', 'l')\" 0",
     ] {
@@ -342,19 +342,84 @@ fn no_write_follows_a_refused_read() {
         let reply = pipeline(&mut h, lines);
         assert!(reply.contains("-OOM The write is refused"), "{lines}: {reply:.300}");
         assert_eq!((h.run("LLEN l"), closed(&mut h)), (":12\r\n".into(), vec![]), "{lines}");
+        h.now_ms += 10_000;
         assert_eq!(h.run("DEL l"), ":1\r\n", "a client that has seen the error may write");
     }
 }
 
 #[test]
-fn unread_replies_to_writes_take_the_room_of_new_commands() {
+fn the_late_part_of_a_pipeline_destroys_no_key_whose_read_was_refused() {
+    for (refused, again) in [("SORT_RO l ALPHA", "SORT_RO l BY nosort LIMIT 0 1"), ("LPOP l 12", "LPOP l 1")]
+    {
+        let mut h = full_of_jobs();
+        assert!(h.run(refused).starts_with("-OOM The command needs"), "{refused}");
+        for line in
+            ["LTRIM l 1 0", "DEL other l", "SET l v", "EXPIRE l 0", "EVAL \"redis.call('del', 'l')\" 0"]
+        {
+            assert!(h.run(line).starts_with("-OOM The write is refused"), "{line}");
+        }
+        assert!(pipeline(&mut h, "MULTI; SET a 1; DEL l; EXEC").contains("-EXECABORT"));
+        assert_eq!(
+            [h.run("DEL k"), h.run("RPUSH l a"), h.run("RPOP l")].concat(),
+            ":1\r\n:13\r\n$1\r\na\r\n"
+        );
+        h.run("LTRIM l 0 -1");
+        assert_eq!(h.run("LLEN l"), ":12\r\n");
+        h.engine.driver.memory_used = || 0;
+        assert!(h.run(again).starts_with("*1\r\n"), "{again}");
+        assert_eq!(h.run("DEL l"), ":1\r\n", "the client has read again");
+    }
+}
+
+#[test]
+fn a_single_element_is_popped_whatever_its_size() {
+    let mut h = full_of_values();
+    for line in ["SET long v GET", "SETRANGE long 11999999 x", "GETDEL long"] {
+        assert!(!h.run(line).starts_with('-'), "{line}");
+    }
+    h.run_args(h.client, &[b"LPUSH", b"l", &vec![b'j'; 2 * LEAST_BYTES]]);
+    assert!(h.run("LPOP l 2").starts_with("-OOM"));
+    assert!(h.run("BLPOP l 0").len() > 2 * LEAST_BYTES);
+}
+
+#[test]
+fn an_applications_own_error_is_no_refusal() {
+    let script = "EVAL \"return redis.error_reply('ERR the worker has not enough memory')\" 0";
+    let reply = pipeline(&mut full(), &format!("MULTI; {script}; SET a 1; {script}; SET b 1; EXEC"));
+    assert!(reply.ends_with("memory\r\n+OK\r\n") && !reply.contains("OOM"), "{reply}");
+}
+
+#[test]
+fn only_a_client_that_has_removed_data_is_owed_and_for_a_while_after_its_replies_have_left() {
+    for (line, is_owed) in [("INCR n", false), ("SET k v", false), ("LPOP l", true), ("DEL l", true)] {
+        let mut h = full_of_jobs();
+        run(&mut h, line);
+        let session = h.engine.clients.sessions.get_mut(h.client).unwrap();
+        session.note_empty_output(h.now_ms + 9000);
+        assert_eq!(session.is_owed, is_owed, "{line}");
+        session.note_empty_output(h.now_ms + 11_000);
+        assert!(!session.is_owed);
+    }
+}
+
+#[test]
+fn owed_replies_evict_no_key_and_gain_nothing_from_evictions() {
+    let mut h = full_of_jobs();
+    h.run("CONFIG SET maxmemory-policy allkeys-lru");
+    h.engine.driver.memory_used = || 30_000_000;
+    h.engine.clients.sessions.owed_bytes = 20_000_000;
+    assert!(h.engine.owes_too_much() && h.engine.not_counted_for_evict() >= 20_000_000);
+}
+
+#[test]
+fn unread_replies_to_pops_take_the_room_of_new_commands() {
     let mut h = full_of_jobs();
     h.engine.driver.memory_used = || 40_000_000;
     h.engine.clients.sessions.owed_bytes = 20_000_000;
     assert!(h.engine.owes_too_much());
-    assert!(h.run("LPOP l").starts_with("-OOM The command needs"));
+    assert!(h.run("LPOP l 2").starts_with("-OOM The command needs"));
     assert!(h.run("EVAL \"return redis.call('lpop', 'l')\" 0").starts_with("-OOM Unread replies"));
-    assert!(pipeline(&mut h, "MULTI; DEL k; LPOP l; EXEC").contains("because of: OOM Unread replies"));
+    assert!(pipeline(&mut h, "MULTI; DEL k; RPOP l; EXEC").contains("because of: OOM Unread replies"));
     assert_eq!(h.run("LLEN l"), ":12\r\n");
 }
 

@@ -84,7 +84,7 @@ impl Engine {
         let (command, args) = (queued.command, queued.args());
         let error = match self.permit(session, command, &args, Context::Multi) {
             Err(denied) => error::no_longer_permitted(denied.text_in_exec()),
-            Ok(()) if session.was_refused && command.has(Flags::WRITE) => AFTER_REFUSAL,
+            Ok(()) if session.follows_refusal(command, &args, self.running.now_ms) => AFTER_REFUSAL,
             Ok(()) => {
                 self.call(session, command, &args, reply, Caller::Exec);
                 return;

@@ -41,6 +41,7 @@ use cache::Cache;
 use functions::Libraries;
 pub use functions::{LoadError, library_name};
 use redoubt_wire::log::Level;
+pub(crate) use vm::NO_MEMORY;
 
 use super::Engine;
 use crate::parts::Running;

@@ -218,7 +218,7 @@ impl Run<'_> {
                 engine.script_may_grow(before)?;
             }
         }
-        if command.has(Flags::WRITE) && self.session.was_refused {
+        if self.session.follows_refusal(command, args, engine.running.now_ms) {
             return Err(AFTER_REFUSAL);
         }
         if command.has(Flags::WRITE) && !self.has_written {

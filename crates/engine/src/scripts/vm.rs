@@ -15,7 +15,7 @@ use crate::error::{CommandError, Handled};
 pub(super) const SCRIPT_SOURCE: &str = "@user_script";
 /// The capacity of the reply buffer that is kept between scripts, in bytes.
 const KEPT_REPLY_BYTES: usize = 16 * 1024;
-pub(super) const NO_MEMORY: &str = "ERR not enough memory: handle less data, or raise 'lua-memory-limit' and 'maxmemory'. Earlier writes are kept.";
+pub(crate) const NO_MEMORY: &str = "ERR not enough memory: handle less data, or raise 'lua-memory-limit' and 'maxmemory'. Earlier writes are kept.";
 
 /// The choice between the two Lua interpreters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
