@@ -204,13 +204,16 @@ async fn other_users_can_read_none_of_the_data_files() {
 }
 
 #[tokio::test]
-async fn the_stored_note_of_a_newer_snapshot_is_obeyed() {
-    let stored = concat!(env!("CARGO_MANIFEST_DIR"), "/../node/tests/stored/snapshot-is-newer");
-    let scratch = scratch();
-    let data = scratch.path().join("data");
-    assert!(std::process::Command::new("cp").args(["-r", stored]).arg(&data).status().unwrap().success());
-    let spec =
-        ServerSpec::with_file("node", &Binaries::locate(None, None).unwrap().node, &["appendonly yes"]);
-    let node = spec.line(format!("dir {}", data.display())).start(&scratch).await.unwrap();
-    assert_eq!(node.ask::<String>(&["GET", "key"]).await.unwrap(), "newer");
+async fn the_stored_notes_of_the_newer_file_are_obeyed() {
+    for (sample, line, value) in [("snapshot", "appendonly yes", "newer"), ("file", "save 3600 1", "older")] {
+        let stored = format!("{}/../node/tests/stored/{sample}-is-newer", env!("CARGO_MANIFEST_DIR"));
+        let scratch = scratch();
+        let data = scratch.path().join("data");
+        assert!(
+            std::process::Command::new("cp").args(["-r", &stored]).arg(&data).status().unwrap().success()
+        );
+        let spec = ServerSpec::with_file("node", &Binaries::locate(None, None).unwrap().node, &[line]);
+        let node = spec.line(format!("dir {}", data.display())).start(&scratch).await.unwrap();
+        assert_eq!(node.ask::<String>(&["GET", "key"]).await.unwrap(), value);
+    }
 }

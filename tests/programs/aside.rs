@@ -208,6 +208,25 @@ async fn an_append_only_file_that_was_turned_on_at_run_time_is_loaded_after_a_ki
 }
 
 #[tokio::test]
+async fn an_append_only_file_of_another_node_or_of_former_times_is_left_alone() {
+    let scratch = scratch();
+    let mut owner = start(&scratch, "owner", &["save 3600 1", "appendonly yes", "appendfsync always"]).await;
+    set(&owner, "saved").await;
+    let () = owner.ask(&["SAVE"]).await.unwrap();
+    let () = owner.ask(&["FLUSHDB"]).await.unwrap();
+    set(&owner, "later").await;
+    let shared = format!("dir {}", owner.dir().display());
+    let neighbour = start(&scratch, "neighbour", &["save 3600 1", &shared, "dbfilename other.rdb"]).await;
+    assert!(keys(&neighbour).await.is_empty());
+
+    // Redis's way back to a snapshot.
+    owner.kill().unwrap();
+    let restored = start(&scratch, "restored", &["save 3600 1", &shared, "appendonly no"]).await;
+    assert_eq!(keys(&restored).await, ["saved"]);
+    logged(&restored, "is newer than the snapshot, but is not loaded").await;
+}
+
+#[tokio::test]
 async fn a_snapshot_that_was_saved_while_the_append_only_file_was_off_is_loaded() {
     let scratch = scratch();
     let mut node = start(&scratch, "node", &["save 3600 1", "appendonly yes", "appendfsync always"]).await;

@@ -19,7 +19,7 @@ mod files;
 #[cfg(test)]
 mod tests;
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
@@ -29,7 +29,7 @@ pub(crate) use files::replace_snapshot;
 pub use files::{is_newer, keep_files};
 use parking_lot::{Condvar, Mutex};
 use redoubt_engine::config::Config;
-use redoubt_engine::facts::AsideFigures;
+use redoubt_engine::facts::{AsideFigures, FileMode};
 use redoubt_engine::load::Loading;
 use redoubt_engine::snapshot::Replaced;
 use redoubt_wire::warning;
@@ -58,6 +58,8 @@ pub struct Aside {
     pub(crate) only_in_files: Mutex<Option<String>>,
     /// The size of the master's snapshot that is being loaded, in bytes. The node needs as much room for its next file.
     pub(crate) incoming_bytes: AtomicU64,
+    /// The node has started with `appendonly` off in its configuration (`newest.rs`).
+    pub(super) file_is_undeclared: AtomicBool,
 }
 
 /// The queue of datasets to set aside. They are written one after the other, in the order in which they were given up.
@@ -75,6 +77,8 @@ struct Counts {
     waits: bool,
     /// The files that the node had when it gave up this many datasets will be kept.
     kept_files_of: u64,
+    /// The number of datasets given up so far, when the last one was given up that the append-only file lacks.
+    last_in_memory_only: u64,
 }
 
 impl Queue {
@@ -103,6 +107,12 @@ impl Aside {
     /// Lets data that wait for room see the directives of `node`.
     pub(crate) fn attach(node: &Arc<Shared>) {
         node.aside.node.get_or_init(|| Arc::downgrade(node));
+    }
+
+    /// Whether data that are yet to be set aside may be in no file.
+    pub fn holds_only_copy(&self) -> bool {
+        let counts = self.queue.counts.lock();
+        counts.done < counts.last_in_memory_only
     }
 
     /// Blocks until all data that were given up so far are dealt with, which returns `true`, or some wait for room.
@@ -139,7 +149,13 @@ pub(crate) fn set_aside(shared: &Shared, core: &mut Core, data: Box<Replaced>) {
         let Replaced { keyspace, .. } = *data;
         return core.engine.free_keyspace(keyspace);
     }
-    let reserve = shared.aside.incoming_bytes.load(Ordering::Relaxed);
+    let mut reserve = shared.aside.incoming_bytes.load(Ordering::Relaxed);
+    if !figures.lock().files.is_empty() {
+        // A master that has lost its data sends little, and its data may grow again. Copies must not take their room.
+        reserve = reserve.max(2 * (core.engine.driver.memory_used)() as u64);
+    }
+    let file = &core.engine.figures.facts.persistence.file;
+    let is_in_file = file.mode == FileMode::On && file.figures.error.load(Ordering::Relaxed) == 0;
     let job = Job { data, place: Place::of(config), options: write_options(core), reserve };
     warning!(
         "This node gives up {what}, which may exist nowhere else. Setting them aside as {}",
@@ -150,6 +166,9 @@ pub(crate) fn set_aside(shared: &Shared, core: &mut Core, data: Box<Replaced>) {
         let mut figures = figures.lock();
         (figures.in_progress, figures.failed) = (true, counts.waits);
         counts.begun += 1;
+        if !is_in_file {
+            counts.last_in_memory_only = counts.begun;
+        }
         counts.begun - 1
     };
     let (queue, of_thread) = (shared.aside.queue.clone(), figures.clone());

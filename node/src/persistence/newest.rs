@@ -3,13 +3,16 @@
 //! CONFIG SET turns the append-only file on or off, and the configuration does not remember that. Redis then starts from
 //! the older file. A node starts from the newer one, and keeps the older.
 //!
-//! - *The file was on, and the configuration has it off.* The times of the files tell ([`is_newer`]).
+//! - *The file was on, and the configuration has it off.* The node leaves `dump.rdb.newer` with the line
+//!   `append-only file`. Without that note the file may be another node's, or long out of use. With it, the times of the
+//!   files tell whether somebody has put a snapshot there since ([`is_newer`]).
 //! - *The file was off, and the configuration has it on.* A newer snapshot may also be a backup that somebody has copied
-//!   in, and that must not be loaded unasked. So a node that saves beside a file that is off leaves `dump.rdb.newer`. That
+//!   in, and that must not be loaded unasked. So a node that saves beside a file that is off writes the note anew. It then
 //!   lists the parts of the append-only file with their sizes, and counts until one of them changes.
 
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::Ordering;
 
 use redoubt_engine::config::Config;
 use redoubt_wire::replace::replace;
@@ -20,9 +23,14 @@ use super::restore;
 use super::save::rdb_file;
 use crate::shared::Shared;
 
+/// The note's text if the append-only file is the newer one.
+const FILE_IS_NEWER: &str = "append-only file\n";
+
 /// What a start does about an append-only file although `appendonly` is off.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Overlooked {
+    /// The configuration has the file on.
+    Declared,
     /// There is no such file with newer data.
     None,
     /// The configuration says nothing, so the node loads the file, and goes on writing it.
@@ -35,7 +43,10 @@ impl Overlooked {
     /// Looks for such a file, and turns `appendonly` on for loading it. `is_stated` says that the configuration has that
     /// directive, and `restores` that the command line declares a restore.
     pub fn find(config: &mut Config, is_stated: bool, restores: bool) -> Overlooked {
-        if config.appendonly || restores || parts(config).is_none() {
+        if config.appendonly {
+            return Overlooked::Declared;
+        }
+        if restores || parts(config).is_none() {
             return Overlooked::None;
         }
         let (snapshot, folder) = (rdb_file(config), config.dir.join(&config.appenddirname));
@@ -46,6 +57,15 @@ impl Overlooked {
             Err(_) => false,
         };
         if !has_newest || restore::is_declared_for_snapshot(config) {
+            return Overlooked::None;
+        }
+        if !is_noted(config) {
+            if snapshot.exists() {
+                warning!(
+                    "The append-only file in {} is newer than the snapshot, but is not loaded, since 'appendonly' is no. If it has this node's data, stop the node, and start it with 'appendonly yes'.",
+                    folder.display()
+                );
+            }
             return Overlooked::None;
         }
         config.appendonly = true;
@@ -62,16 +82,41 @@ impl Overlooked {
 
     /// Ends the start, when the data are loaded.
     pub fn conclude(self, shared: &Shared) {
-        if self == Overlooked::None {
+        shared.aside.file_is_undeclared.store(self != Overlooked::Declared, Ordering::Relaxed);
+        let mut core = shared.lock();
+        if self == Overlooked::Declared && is_noted(&core.engine.settings.config) {
+            // From now on, whoever turns the file off in the configuration means that.
+            drop(fs::remove_file(note_path(&core.engine.settings.config)));
+        }
+        if matches!(self, Overlooked::Declared | Overlooked::None) {
             return;
         }
-        let mut core = shared.lock();
         // Times can mislead, as after a copy of the whole folder. So the snapshot is kept when a save replaces it.
         shared.aside.disown(&rdb_file(&core.engine.settings.config));
         if self == Overlooked::Loaded {
             core.engine.settings.config.appendonly = false;
             let _ = shared.deliver(&mut core);
         }
+    }
+}
+
+fn is_noted(config: &Config) -> bool {
+    input::read_text(&note_path(config)).is_ok_and(|noted| noted == FILE_IS_NEWER)
+}
+
+/// Notes that the append-only file has just got its first base, if the configuration had it off. Blocks.
+pub(super) fn note_first_base(shared: &Shared, config: &Config) {
+    if shared.aside.file_is_undeclared.load(Ordering::Relaxed) {
+        write_note(&note_path(config), FILE_IS_NEWER);
+    }
+}
+
+fn write_note(path: &Path, text: &str) {
+    if let Err(error) = replace(path, text.as_bytes()) {
+        warning!(
+            "Can't write {}: {error}. Write the present value of 'appendonly' into the configuration, or the next start loads older data.",
+            path.display()
+        );
     }
 }
 
@@ -92,17 +137,9 @@ pub(super) fn note_save(shared: &Shared) {
     }
     match outdated {
         Some(parts) if input::read_text(&path).is_ok_and(|noted| noted == parts) => {}
-        Some(parts) => {
-            if let Err(error) = replace(&path, parts.as_bytes()) {
-                warning!(
-                    "Can't write {}: {error}. Move {} away before this node starts with 'appendonly yes', since it has older data.",
-                    path.display(),
-                    config.dir.join(&config.appenddirname).display()
-                );
-            }
-        }
+        Some(parts) => write_note(&path, &parts),
         // The append-only file may be on and have no new base yet. The note stays true until it has.
-        None if is_outdated(&config) => {}
+        None if is_outdated(&config) || config.appendonly && is_noted(&config) => {}
         None => drop(fs::remove_file(path)),
     }
 }

@@ -282,9 +282,7 @@ impl Attempt<'_> {
                     .unwrap_or(!core.engine.settings.config.save.is_empty() && !has_less_than_files)
         };
         let of_pool = shared.clone();
-        // Without an append-only file, data that wait for room may be in no file.
-        let may_drop =
-            options.force || options.save == Some(false) || shared.lock().engine.settings.config.appendonly;
+        let may_drop = options.force || options.save == Some(false) || !shared.aside.holds_only_copy();
         if !may_drop && !blocking(move || of_pool.aside.wait()).await {
             warning!(
                 "Data that this node has given up wait for room on its disk, can't exit. SHUTDOWN NOSAVE drops them."

@@ -86,6 +86,9 @@ pub(super) fn run(shared: &Shared) -> bool {
         (core.engine.settings.config.clone(), mode, core.snapshot_points.cancel())
     };
     let result = rewrite(shared, &config, mode, &cancel);
+    if result.is_ok() && mode == FileMode::Starting {
+        crate::persistence::newest::note_first_base(shared, &config);
+    }
     let has_new_base = end(shared, mode, begun, result);
     damage::trim(shared);
     has_new_base

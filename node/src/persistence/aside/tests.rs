@@ -159,6 +159,26 @@ async fn nothing_is_written_where_the_directives_say_so() {
 }
 
 #[tokio::test]
+async fn a_further_copy_leaves_room_for_twice_the_data_and_a_failed_append_only_file_is_no_copy() {
+    let dir = tempfile::tempdir().unwrap();
+    let stage = start(dir.path(), |_| {});
+    stage.shared.lock().engine.driver.memory_used = || usize::MAX / 4;
+    stage.run("SET first 1");
+    give_up(&stage);
+    assert!(!stage.shared.aside.holds_only_copy());
+    stage.run("SET second 1");
+    {
+        let file = &mut stage.shared.lock().engine.figures.facts.persistence.file;
+        file.mode = FileMode::On;
+        file.figures.error.store(libc::ENOSPC, Ordering::Relaxed);
+    }
+    give_up(&stage);
+    assert!(stage.run("INFO persistence").contains(WAITS) && stage.shared.aside.holds_only_copy());
+    stage.run("CONFIG SET set-aside-replaced-data no");
+    wait_until("the data are given up", || stage.shared.aside.wait());
+}
+
+#[tokio::test]
 async fn data_that_cannot_be_written_wait_for_the_disk_while_the_node_goes_on_and_keeps_its_files() {
     let dir = tempfile::tempdir().unwrap();
     let stage = start(dir.path(), |_| {});
