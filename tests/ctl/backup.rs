@@ -466,11 +466,10 @@ fn with_netns_backups_leave_a_node_its_room() {
             verb("backup", &server, &folder, "--keep 7").await.ends(0, &["goes early"]);
             assert!(!taken[0].exists() && taken[2].exists());
 
-            // The newest backup stays, even if no other fits beside it.
+            // All backups stay if deleting some would not make one fit.
             resize(room);
-            let newest = fs::read_dir(&folder).unwrap().map(|entry| entry.unwrap().path()).max().unwrap();
             verb("backup", &server, &folder, "--keep 7").await.ends(1, &["nodes need"]);
-            assert!(newest.join("backup.json").exists());
+            assert_eq!(fs::read_dir(&folder).unwrap().count(), 3);
         });
         run(&format!("umount -l '{}'", disk.display()));
     });

@@ -4,7 +4,7 @@ use redoubt_lab::server::Server;
 use redoubt_lab::wait;
 use serde_json::Value;
 
-use super::{LIMIT, Moving, SWITCH, alone, move_to, pair, send, until_reply};
+use super::{LIMIT, Moving, SWITCH, alone, move_to, pair, peer, send, until_reply};
 use crate::{ctl, node, scratch};
 
 async fn finding(node: &Server, name: &str) -> Option<Value> {
@@ -116,4 +116,16 @@ async fn the_cut_over_says_so_if_the_source_cannot_save_its_refusal() {
     let ended = move_to(&source, &target[0], "--cut-over --json").await;
     assert_eq!(ended.ends(0, &["cannot outlast a restart"]).json()["refusal_outlasts_restart"], false);
     assert!(source.ask::<()>(&["SET", "key", "2"]).await.is_err());
+}
+
+#[tokio::test]
+async fn with_peers_the_cut_over_leaves_the_file_of_a_redis_alone() {
+    let scratch = scratch();
+    let (_, target) = pair(&scratch).await;
+    let source = alone(&scratch, "redis", &peer("redis-8.8"), &[]).await;
+    let file = source.info("server").await.unwrap()["config_file"].clone();
+    let before = std::fs::read(&file).unwrap();
+    move_to(&source, &target[0], "--cut-over").await.ends(0, &["cannot outlast a restart"]);
+    assert!(source.ask::<()>(&["SET", "key", "2"]).await.is_err());
+    assert_eq!(std::fs::read(&file).unwrap(), before);
 }

@@ -60,7 +60,7 @@ record! {
         // Files. Each node that keeps notes has `backup_last_time`.
         bool: loading, aof_enabled, aof_rewrite_in_progress, rdb_bgsave_in_progress;
         Health: aof_last_write_status, aof_last_bgrewrite_status, rdb_last_bgsave_status;
-        u64: loading_loaded_bytes, current_save_keys_processed;
+        u64: aof_current_size, loading_loaded_bytes, current_save_keys_processed;
         Option<u64>: rdb_last_load_keys_loaded, backup_last_time;
         u32: backup_max_age;
         String: aside_file, vip_moved;

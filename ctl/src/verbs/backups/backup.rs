@@ -81,14 +81,18 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
 }
 
 /// Deletes the oldest backups while one more like the newest would not leave the nodes their room. The newest stays, and
-/// so does the newest with keys. Returns the deleted ones.
+/// so does the newest with keys. All stay if that would not be enough. Returns the deleted ones.
 fn make_room(ctl: &Ctl, deployment: &Deployment, series: &Series, folder: &Path) -> Result<Vec<PathBuf>> {
     let (room, earlier) = (Room::beside(deployment, folder), series::list(folder));
     // A tenth more allows for growth.
     let expected_bytes = earlier.first().map_or(0, |newest| newest.bytes() + newest.bytes() / 10);
     let mut deleted = Vec::new();
-    for old in series::surplus(earlier, &Entry::all_of(deployment), 2, false).into_iter().rev() {
-        if room.has(expected_bytes) {
+    let surplus = series::surplus(earlier, &Entry::all_of(deployment), 2, false);
+    if room.lacks(expected_bytes) > surplus.iter().map(|old| old.bytes()).sum() {
+        return Ok(deleted);
+    }
+    for old in surplus.into_iter().rev() {
+        if room.lacks(expected_bytes) == 0 {
             break;
         }
         ctl.out.warn(format!("The disk is too small for --keep, so {} goes early.", old.path.display()));

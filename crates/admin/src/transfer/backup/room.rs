@@ -34,20 +34,23 @@ impl Room {
             if share_a_disk(Path::new(dir), &folder) {
                 let growth = node.number("maxmemory").min(disk_bytes / 10).max(LEAST_GROWTH_BYTES);
                 let need = needs.entry((dir, node.member.address.port)).or_default();
-                *need = (*need).max(COPIES * node.member.info.used_memory.unwrap_or(0) + growth);
+                let (data, file) =
+                    (node.member.info.used_memory.unwrap_or(0), node.member.info.aof_current_size);
+                // The append-only file has a part of its room already.
+                *need = (*need).max(COPIES * data - file.min(2 * data) + growth);
             }
         }
         Room { folder, reserved_bytes: needs.values().sum() }
     }
 
-    /// Whether this many further bytes leave the nodes their room. A disk that does not tell has room.
-    pub fn has(&self, bytes: u64) -> bool {
-        free_bytes(&self.folder).is_none_or(|free| free >= self.reserved_bytes + bytes)
+    /// The space that is missing for this many further bytes beside the nodes' room. A disk that does not tell has room.
+    pub fn lacks(&self, bytes: u64) -> u64 {
+        free_bytes(&self.folder).map_or(0, |free| (self.reserved_bytes + bytes).saturating_sub(free))
     }
 
     /// Fails if the backup has reached the room of the nodes.
     pub(super) fn demand(&self) -> Result {
-        if self.has(0) {
+        if self.lacks(0) == 0 {
             return Ok(());
         }
         Err(error!(

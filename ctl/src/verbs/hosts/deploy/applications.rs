@@ -18,15 +18,25 @@ pub fn demand_entry<'a>(ctl: &Ctl, folder: &Folder, members: impl Iterator<Item 
     connect(ctl, folder, members).map_err(|why| {
         error!(
             "An application cannot connect with the files in {0}. {why}\nMake those files and the members' agree. If no \
-             application logs in as the user `application`, delete {0}/password.",
-            path.display()
+             application logs in with them, delete {0}/{1}.",
+            path.display(),
+            login_file(folder).unwrap_or("password")
         )
     })
 }
 
 /// Whether the folder says how applications log in. An operator whose applications have other users deletes that file.
 pub fn has_login(folder: &Folder) -> bool {
-    folder.blueprint.passwords.is_none() || folder.of_applications("password").is_some()
+    login_file(folder).is_none_or(|name| folder.of_applications(name).is_some())
+}
+
+/// The file with which applications prove who they are, if they have to.
+pub fn login_file(folder: &Folder) -> Option<&'static str> {
+    match (&folder.blueprint.passwords, folder.blueprint.tls) {
+        (Some(_), _) => Some("password"),
+        (None, true) => Some("application.key"),
+        (None, false) => None,
+    }
 }
 
 fn connect<'a>(ctl: &Ctl, folder: &Folder, members: impl Iterator<Item = &'a Member>) -> Result {

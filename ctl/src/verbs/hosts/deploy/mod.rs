@@ -193,8 +193,12 @@ fn report(ctl: &Ctl, folder: &Folder) -> Result {
     if has_findings {
         ctl.out.say("*** All steps are done. Risks remain, as the findings above say.");
     }
-    if !applications::has_login(folder) {
-        ctl.out.say("*** The folder has no application/password, so no application's login was tried.");
+    if !applications::has_login(folder)
+        && let Some(name) = applications::login_file(folder)
+    {
+        ctl.out.say(format_args!(
+            "*** The folder has no application/{name}, so no application's login was tried."
+        ));
     }
     Ok(())
 }

@@ -356,3 +356,14 @@ fn hosts_with_data_get_the_nightly_backup_unless_they_are_a_cache() {
         assert_eq!(plan(&site).split_once("Turn the nightly backup on, on ").map(|it| it.1), expected);
     }
 }
+
+#[test]
+fn the_check_of_applications_is_declined_by_deleting_their_secret() {
+    for (flags, file) in [("sentinel", "password"), ("sentinel --no-passwords", "application.key")] {
+        let scratch = tempfile::tempdir().unwrap();
+        init(scratch.path(), &format!("--mode {flags} --out @ 10.0.0.1 10.0.0.2 10.0.0.3")).unwrap();
+        assert!(applications::has_login(&Folder::read(scratch.path()).unwrap()));
+        std::fs::remove_file(scratch.path().join("application").join(file)).unwrap();
+        assert!(!applications::has_login(&Folder::read(scratch.path()).unwrap()), "{flags}");
+    }
+}

@@ -248,11 +248,17 @@ impl Follower<'_> {
         if refuses {
             job.say(format_args!(
                 "The source held its writes for {} ms, and now refuses them. To let it take writes again, send \
-                 `CONFIG SET {}` and `CONFIG REWRITE` to {}.",
+                 `CONFIG SET {}` to {}.",
                 start.elapsed().as_millis(),
                 changed[0].directive(),
                 joined(nodes.iter().map(|link| &link.address), ", ")
             ));
+            if changed.iter().any(Former::is_saved) {
+                job.say(
+                    "The refusal is saved with CONFIG REWRITE, so send that too. A command line that sets the directive, or a \
+                     tool that writes the file anew, ends the refusal at the next start.",
+                );
+            }
             changed.iter().for_each(|former| former.warn_of_restart(job));
             for node in &absent {
                 job.say(format_args!(
@@ -260,7 +266,7 @@ impl Follower<'_> {
                 ));
             }
         } else {
-            let until = jiff::Zoned::now()
+            let until = jiff::ZonedDateTime::now()
                 .saturating_add(Duration::from_millis(job.args.hold_ms).saturating_sub(start.elapsed()));
             job.say(format_args!(
                 "[WARNING] The source cannot be made to refuse writes. It holds its writes until {}, or until CLIENT UNPAUSE \

@@ -1,7 +1,9 @@
 //! Makes the source's nodes refuse writes at the end of a move, and takes that back if the move does not end.
 //!
 //! The former settings go into the move's record before any node is changed. So the next run can take the change back
-//! after a kill. Each node writes the change into its file, since a restart must not lift the refusal.
+//! after a kill. A node of Redoubt writes the change into its file, since a restart must not lift the refusal. Redis and
+//! Valkey are not asked to: they would put the passwords of their command line there, and repeat the users of included files,
+//! after which they do not start.
 
 use redoubt_admin::Result;
 use redoubt_admin::deployment::side::Side;
@@ -59,7 +61,7 @@ impl Former {
 
     pub fn warn(&self, job: &Move<'_>) {
         job.say(format_args!(
-            "[WARNING] Node {} may still refuse writes. To end that, send it `CONFIG SET {}` and `CONFIG REWRITE`.",
+            "[WARNING] Node {} may still refuse writes. To end that, send it `CONFIG SET {}`, and put that into its file.",
             self.address,
             self.directive()
         ));
@@ -85,7 +87,12 @@ impl Former {
             set(link, LAG, UNREACHABLE)?;
         }
         set(link, REPLICAS, UNREACHABLE)?;
-        self.unsaved = link.call("CONFIG REWRITE").err().map(|why| why.to_string());
+        self.unsaved = match is_redoubt(link) {
+            true => link.call("CONFIG REWRITE").err().map(|why| why.to_string()),
+            false => Some(
+                "Its file is left as it is, since CONFIG REWRITE can break the file of such a server.".into(),
+            ),
+        };
         Ok(())
     }
 
@@ -98,6 +105,9 @@ impl Former {
         let mut changed =
             settings.into_iter().filter(|(_, now, before)| *now == UNREACHABLE && now != before);
         changed.try_for_each(|(name, _, before)| set(&link, name, before))?;
+        if !is_redoubt(&link) {
+            return Ok(());
+        }
         // A node without a file, or a user without this right, has not saved the refusal either.
         let reply = link.try_call("CONFIG REWRITE")?;
         let has_saved_nothing =
@@ -107,6 +117,10 @@ impl Former {
         }
         Ok(())
     }
+}
+
+fn is_redoubt(link: &Link) -> bool {
+    link.info("INFO server").is_ok_and(|info| !info.redoubt_version.is_empty())
 }
 
 fn set(link: &Link, name: &str, value: u64) -> Result {
