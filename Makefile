@@ -50,7 +50,7 @@ HOST_PROGRAMS := redoubt-node redoubt-sentinel redoubt-vip-hook redoubtctl
 # The shell looks for it, since `$(wildcard)` would overlook what the same run of make has built.
 PROGRAMS = $(HOST_PROGRAMS) $(shell test -e "$(BUILD)/redoubt-lab" && echo redoubt-lab)
 ALL_PROGRAMS := $(HOST_PROGRAMS) redoubt-lab
-DEMO_PROGRAMS := redoubt-node redoubt-sentinel redoubtctl redoubt-lab
+DEMO_PROGRAMS := redoubt-node redoubt-sentinel redoubtctl redoubt-demo
 UNITS := $(notdir $(wildcard $(addprefix configs/systemd/*.,service socket timer)))
 # Never overwritten: they are the operator's.
 CONFIGURATION := node-6379.conf sentinel.conf
@@ -80,12 +80,12 @@ quick: tools
 
 .PHONY: demo
 demo: quick
-	"$(TARGET)/debug/redoubt-lab" demo --init
+	"$(TARGET)/debug/redoubt-demo" demo --init
 
 .PHONY: up
 up: quick
 	@printf 'To use the programs below in another terminal:\n  export PATH="%s:$$PATH"\n' "$$(realpath "$(TARGET)/debug")"
-	@"$(TARGET)/debug/redoubt-lab" up --init --mode $(MODE) --console --archive --restart-after-ms 15000
+	@"$(TARGET)/debug/redoubt-demo" up --init --mode $(MODE) --console --archive --restart-after-ms 15000
 
 .PHONY: site
 site:
@@ -96,7 +96,7 @@ screenshot: export PATH := $(PATH):$(shell realpath -m "$(TARGET)/peers/path")
 screenshot: quick
 	@{ command -v chromium && command -v redis-cli && test -d "$(TARGET)/npm/node_modules/playwright-core"; } >/dev/null || \
 	    { echo "make screenshot: needs chromium, redis-cli and playwright-core: run 'tests/setup --full' first" >&2; exit 1; }
-	NODE_PATH="$(TARGET)/npm/node_modules" node docs/screenshot.js "$(TARGET)/debug/redoubt-lab" \
+	NODE_PATH="$(TARGET)/npm/node_modules" node docs/screenshot.js "$(TARGET)/debug/redoubt-demo" \
 	    "$$(command -v chromium)" docs/console.png
 
 # Programs that BUILD names are measured as they are.

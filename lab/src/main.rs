@@ -1,25 +1,32 @@
-//! The command line of `redoubt-lab`.
+//! `redoubt-lab`: the harness's verbs, and those that measure, report and simulate.
+//!
+//! [`cli`] has a file for each verb. [`mod@bench`] has the benchmarks, many of which are made of the harness's rounds.
+//! [`report`] shows what a comparison measured, and only `report/figures.rs` rounds a number. [`figures`] writes the
+//! manual's figures.
 
-// This crate's print macros replace the standard library's, as in `lib.rs`.
-#[macro_use(eprintln, print, println)]
+// This crate's print macros replace the standard library's, which panic when the reader of a pipe exits.
+#[macro_use(eprint, eprintln, print, println)]
 extern crate redoubt_vip_hook;
 
+mod bench;
 mod cli;
+mod figures;
+mod report;
+mod sim_report;
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::error::ErrorKind;
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
-use redoubt_lab::bench::bare_loop;
-use redoubt_lab::bench::clients::redis_rs;
-use redoubt_lab::launcher::Launch;
-use redoubt_lab::scratch::Scratch;
-use redoubt_lab::tls::Tls;
-use redoubt_lab::{LabError, Result, report, standing};
+use redoubt_harness::cli::{self as basic, to_the_end};
+use redoubt_harness::scratch::Scratch;
+use redoubt_harness::tls::Tls;
+use redoubt_harness::{LabError, Result};
 use redoubt_vip_hook::cli::help;
-use redoubt_vip_hook::output;
-use tokio::signal::unix::{SignalKind, signal};
+
+use crate::bench::bare_loop;
+use crate::bench::clients::redis_rs;
 
 /// Starts Redoubt deployments on this machine, breaks them, and measures what their clients notice.
 ///
@@ -36,20 +43,8 @@ struct Cli {
 
 #[derive(Subcommand, Debug)]
 enum Verb {
-    /// Show one failover: a master is killed under load, a replica takes over, the old master returns.
-    Demo(cli::demo::DemoArgs),
-    /// Start a deployment, say how to reach it, and keep it running until Ctrl-C or `down`.
-    ///
-    /// The servers end with this process, however it ends.
-    Up(cli::up::UpArgs),
-    /// Watch the servers of `up`: roles, keys, load, and each change.
-    ///
-    /// The view is live on a terminal. In a pipe, the table is printed once.
-    Status(cli::up::StatusArgs),
-    /// End a deployment of `up`, and wait until its servers are gone.
-    ///
-    /// Also removes the files of an `up` that was killed, unless it had --keep.
-    Down(cli::up::DownArgs),
+    #[command(flatten)]
+    Basic(basic::Verb),
     /// Put Sentinel mode and Cluster mode through the same faults under the same load, and write a report.
     ///
     /// Exit status: 0 if every round was measured, whatever it found; 1 if the lab failed.
@@ -69,25 +64,16 @@ enum Verb {
     /// Run it in the root of the sources. docs/figures/figures.md.in names the commands. Results are kept, so after an
     /// interruption the same command goes on.
     Figures(cli::figures::FiguresArgs),
-    /// Look into what the clients of a run did and saw.
-    #[command(subcommand)]
-    History(cli::history::HistoryVerb),
     /// Run simulated Sentinel deployments through faults and check that no rule is broken.
     Sim(cli::sim::SimArgs),
-    /// Become a server that dies with the process that asked for it.
-    #[command(name = redoubt_lab::launcher::VERB, hide = true)]
-    RunChild(Launch),
-    /// Run the round of a comparison whose folder is the working directory.
-    #[command(name = redoubt_lab::compare::round::VERB, hide = true)]
-    RunRound,
     /// Run one of the deployments that a benchmark loads in turns.
-    #[command(name = redoubt_lab::bench::turns::VERB, hide = true)]
+    #[command(name = crate::bench::turns::VERB, hide = true)]
     RunTurns,
     /// Run one of the deployments of `bench standby`.
-    #[command(name = redoubt_lab::bench::standby::VERB, hide = true)]
+    #[command(name = crate::bench::standby::VERB, hide = true)]
     RunStandby,
     /// Run the round of `bench clients` whose folder is the working directory.
-    #[command(name = redoubt_lab::bench::clients::round::VERB, hide = true)]
+    #[command(name = crate::bench::clients::round::VERB, hide = true)]
     RunClientsRound,
     /// Be the application that `bench clients` runs with the Rust crate.
     #[command(name = redis_rs::VERB, hide = true)]
@@ -197,7 +183,7 @@ impl Verb {
                 | BenchVerb::Undo(_),
             ) => Some("the files of `redoubtctl init` have TLS already"),
             Verb::Bench(BenchVerb::Speed(args)) if args.floor => Some("the loop of --floor does not encrypt"),
-            Verb::Demo(_) | Verb::Compare(_) | Verb::Bench(_) => None,
+            Verb::Basic(basic::Verb::Demo(_)) | Verb::Compare(_) | Verb::Bench(_) => None,
             _ => Some("only demo, compare and bench take it"),
         }
     }
@@ -227,54 +213,15 @@ fn main() -> ExitCode {
     if let Verb::Sim(args) = cli.verb {
         return args.run();
     }
-    if let Verb::RunChild(launch) = cli.verb {
-        eprintln!("redoubt-lab: {}", launch.run());
-        return ExitCode::FAILURE;
+    if let Verb::Basic(basic::Verb::RunChild(launch)) = cli.verb {
+        return basic::become_server(launch);
     }
     // The bare loop never yields, so the runtime's signal handlers would keep it from exiting.
     if let Verb::RunBareLoop { args } = &cli.verb {
         bare_loop::run(args).unwrap_or_else(|error| eprintln!("redoubt-lab: {error}"));
         return ExitCode::FAILURE;
     }
-    // Use a single-threaded runtime: servers die with the thread that started them, so that has to be the main thread.
-    let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
-        Ok(runtime) => runtime,
-        Err(error) => {
-            eprintln!("redoubt-lab: cannot start the runtime: {error}");
-            return ExitCode::FAILURE;
-        }
-    };
-    // When the first branch of the `select!` ends, the others are dropped, and with them every server and directory.
-    let outcome = runtime.block_on(async {
-        tokio::select! {
-            outcome = run(cli) => outcome,
-            interrupted = interruption() => interrupted,
-            () = output::ended() => Ok(()),
-        }
-    });
-    match outcome.and_then(|()| output::outcome().map_err(LabError::Other)) {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(LabError::Interrupted) => ExitCode::from(130),
-        Err(error) => {
-            eprintln!("redoubt-lab: {error}");
-            if let LabError::Start { .. } = error {
-                eprintln!("(with --keep, the servers' files and logs stay)");
-            }
-            if let LabError::Finding(_) = error { ExitCode::from(3) } else { ExitCode::FAILURE }
-        }
-    }
-}
-
-async fn interruption() -> Result<()> {
-    let listen = |kind| signal(kind).map_err(LabError::io("cannot listen for signals"));
-    let (mut interrupt, mut terminate, mut hangup) =
-        (listen(SignalKind::interrupt())?, listen(SignalKind::terminate())?, listen(SignalKind::hangup())?);
-    tokio::select! {
-        _ = interrupt.recv() => {}
-        _ = terminate.recv() => {}
-        _ = hangup.recv() => {}
-    }
-    Err(LabError::Interrupted)
+    to_the_end(run(cli))
 }
 
 async fn run(cli: Cli) -> Result<()> {
@@ -296,10 +243,7 @@ async fn run(cli: Cli) -> Result<()> {
 
 async fn dispatch(verb: Verb) -> Result<()> {
     match verb {
-        Verb::Demo(args) => cli::demo::run(args).await,
-        Verb::Up(args) => cli::up::run(args).await,
-        Verb::Status(args) => standing::status::show(args.id, args.once).await,
-        Verb::Down(args) => standing::down(args.id, args.all).await,
+        Verb::Basic(verb) => verb.run().await,
         Verb::RunClient { args } => redis_rs::run(&args).await.map_err(LabError::redis("cannot connect")),
         Verb::Bench(BenchVerb::Clients(args)) => cli::bench_clients::run(args).await,
         Verb::Bench(BenchVerb::Failover(args)) => cli::bench_failover::run(args).await,
@@ -324,15 +268,12 @@ async fn dispatch(verb: Verb) -> Result<()> {
         Verb::Bench(BenchVerb::Scale(args)) => cli::bench_scale::run(args).await,
         Verb::Bench(BenchVerb::Groups(args)) => cli::bench_groups::run(args).await,
         Verb::Bench(BenchVerb::Standby(args)) => cli::bench_standby::run(args).await,
-        Verb::RunStandby => redoubt_lab::bench::standby::serve().await,
+        Verb::RunStandby => crate::bench::standby::serve().await,
         Verb::Compare(args) => cli::compare::run(args).await,
         Verb::Figures(args) => cli::figures::run(args).await,
-        Verb::RunTurns => redoubt_lab::bench::turns::serve().await,
-        Verb::RunClientsRound => redoubt_lab::bench::clients::round::serve().await,
-        Verb::RunRound => redoubt_lab::compare::round::run().await,
-        Verb::History(verb) => cli::history::run(verb),
+        Verb::RunTurns => crate::bench::turns::serve().await,
+        Verb::RunClientsRound => crate::bench::clients::round::serve().await,
         Verb::RunBareLoop { args } => bare_loop::run(&args).map_err(LabError::io("the bare loop has failed")),
-        Verb::RunChild(launch) => Err(launch.run()),
         Verb::WritePages { share } => write_pages(&share).map_err(LabError::file("write to", &share)),
         Verb::Sim(_) => unreachable!("`main` runs the simulator, without a runtime"),
     }

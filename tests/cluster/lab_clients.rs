@@ -1,6 +1,5 @@
 //! `redoubt-lab bench clients`, with the libraries that tests/setup installs.
 
-use redoubt_lab::bench::clients::{LibraryRounds, summary};
 use serde_json::Value;
 
 use crate::compare::results;
@@ -35,19 +34,12 @@ fn with_python_and_with_node_js_libraries_log_in_to_the_deployment_of_init_and_l
     let scratch = crate::scratch();
     scratch.subdir("run").unwrap();
     let line = "bench clients --init --library redis-py,ioredis,node-redis,redis-rs --fault sigkill --rounds 1 --patience-s 40";
-    let all: Vec<LibraryRounds> = results(&scratch, &format!("{line} --json run/results.json"));
+    let all: Vec<Value> = results(&scratch, &format!("{line} --json run/results.json"));
     assert_eq!(all.len(), 4 * 2 * 2, "{all:?}");
     for series in &all {
-        assert_eq!(
-            (series.logged_in, series.rounds[0].lost),
-            (series.library != "redis-rs", 0),
-            "{series:?}"
-        );
-        assert!(series.settings == "installed" || series.rounds[0].outage_ms.is_some(), "{series:?}");
+        assert_eq!(series["logged_in"], series["library"] != "redis-rs", "{series}");
+        loses_nothing_and_resumes_as_recommended(series);
     }
-    let table = summary(&all).markdown();
-    assert_eq!((table.matches(" / ").count(), table.matches('†').count()), (4 * 2, 1), "{table}");
-    assert!(table.contains("cluster, master killed") && !table.contains("hangs"), "{table}");
 }
 
 #[test]
@@ -55,12 +47,14 @@ fn with_netns_with_python_and_with_node_js_libraries_leave_a_host_that_is_cut_of
     let scratch = crate::scratch();
     scratch.subdir("run").unwrap();
     let line = "bench clients --init --library redis-py,ioredis,node-redis --fault cut --vip --keys 100 --rounds 1 --jobs 3";
-    let all: Vec<LibraryRounds> =
+    let all: Vec<Value> =
         results(&scratch, &format!("{line} --patience-s 20 --json run/results.json"));
     assert_eq!(all.len(), 3 * 3 * 2, "{all:?}");
-    for series in &all {
-        assert_eq!(series.rounds[0].lost, 0, "{series:?}");
-        assert!(series.settings == "installed" || series.rounds[0].outage_ms.is_some(), "{series:?}");
-    }
-    assert!(summary(&all).markdown().contains("virtual IP, host cut off"));
+    all.iter().for_each(loses_nothing_and_resumes_as_recommended);
+    assert!(all.iter().any(|series| series["mode"] == "vip" && series["fault"] == "cut"), "{all:?}");
+}
+
+fn loses_nothing_and_resumes_as_recommended(series: &Value) {
+    assert_eq!(series["rounds"][0]["lost"], 0, "{series}");
+    assert!(series["settings"] == "installed" || series["rounds"][0]["outage_ms"].is_number(), "{series}");
 }

@@ -5,7 +5,6 @@ use std::path::Path;
 use std::process::Command;
 
 use redoubt_lab::bench::peers;
-use redoubt_lab::bench::throughput::{Sample, Variant, cost_table, rates};
 use redoubt_lab::binaries::built;
 use redoubt_lab::cluster::LIMIT;
 use redoubt_lab::compare::results::Comparison;
@@ -118,21 +117,13 @@ fn with_netns_the_cost_of_the_set_has_rows_for_one_client_without_tls_and_betwee
     scratch.subdir("run").unwrap();
     let line =
         "bench throughput --cost --clients 4 --keys 100 --rounds 1 --duration-ms 200 --json run/results.json";
-    let samples: Vec<Sample> = results(&scratch, line);
-    let table = cost_table(&samples, str::to_string).markdown();
-    assert!(table.starts_with("| requests a second | Redoubt | without the set |\n"), "{table}");
-    assert_eq!((samples.len(), table.lines().count()), (2 * 6, 2 + 6), "{table}");
-    assert!(samples.iter().all(|sample| sample.served.per_second > 0.0), "{table}");
-    assert!(
-        table.contains(&format!(
-            "| 4 clients, pipelines of 16 | {} |",
-            rates(&samples, "4 clients, pipelines of 16")[0]
-        )),
-        "{table}"
-    );
+    let samples: Vec<Value> = results(&scratch, line);
+    assert_eq!(samples.len(), 2 * 6, "{samples:?}");
+    assert!(samples.iter().all(|sample| sample["per_second"].as_f64() > Some(0.0)), "{samples:?}");
+    assert!(samples.iter().any(|sample| sample["variant"] == "without-tls"), "{samples:?}");
     // Every other request is a SET, which waits for a round trip on any machine.
-    let distant = samples.iter().find(|sample| sample.variant == Variant::Distant && sample.clients == 1);
-    assert!(distant.unwrap().served.per_second <= 2_000.0, "{table}");
+    let distant = samples.iter().find(|sample| sample["variant"] == "distant" && sample["clients"] == 1);
+    assert!(distant.unwrap()["per_second"].as_f64() <= Some(2_000.0), "{samples:?}");
 }
 
 #[test]

@@ -2,18 +2,22 @@
 
 use std::collections::BTreeSet;
 use std::fs;
+use std::path::Path;
 use std::time::Duration;
 
 use redoubt_lab::binaries::find_in_path;
 use redoubt_lab::compare::results::*;
 use redoubt_lab::process::Process;
-use redoubt_lab::report;
 use redoubt_lab::scratch::Scratch;
 use serde_json::{Value, json};
 
 use crate::lab::{ends, lab};
 
 const MARKUP: &str = "</pre><img src=x><script>alert()</script> | *a* &amp;";
+
+fn store(results: &Comparison, folder: &Path) {
+    fs::write(folder.join("results.json"), serde_json::to_vec(results).unwrap()).unwrap();
+}
 
 /// An invented round of ten seconds, with a fault at the third second and latencies that cover the whole plot.
 fn round(number: usize, outage_ms: f64, requests: usize) -> Round {
@@ -183,9 +187,9 @@ fn check_view(seen: &Value, json: &str) {
 fn with_chromium_the_report_fits_phone_desk_and_two_pages_and_agrees_with_its_json() {
     let scratch = crate::scratch();
     let folders = ["usual", "crowded"].map(|name| (name, scratch.subdir(name).unwrap()));
-    let summary =
-        report::write(&[comparison("usual", &["redoubt", "redoubt+set"], 2_000), crowded()], scratch.path())
-            .unwrap();
+    store(&comparison("usual", &["redoubt", "redoubt+set"], 2_000), &folders[0].1);
+    store(&crowded(), &folders[1].1);
+    let summary = ends(0, &mut lab(&scratch, "report ."));
     fs::write(scratch.path().join("look.html"), include_str!("lab_report.html")).unwrap();
     for (scheme, paper) in [(0, "rgb(19, 22, 27)"), (1, "rgb(255, 255, 255)")] {
         let options = format!(
@@ -260,7 +264,8 @@ fn both_modes_are_drawn_under_the_faults_of_the_same_round() {
     results.series[1].rounds = vec![round(1, 1_000.0, 100), round(2, 5_000.0, 100), round(3, 2_000.0, 100)];
     results.series.iter_mut().flat_map(|series| &mut series.rounds).for_each(|round| round.findings.lost = 0);
     let shown = |results: &Comparison| {
-        report::write(std::slice::from_ref(results), scratch.path()).unwrap();
+        store(results, scratch.path());
+        ends(0, &mut lab(&scratch, "report ."));
         let json: Value =
             serde_json::from_slice(&fs::read(scratch.path().join("report.json")).unwrap()).unwrap();
         [0, 1].map(|mode| json["series"][mode]["shown_round"]["number"].clone())

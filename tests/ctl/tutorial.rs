@@ -59,8 +59,8 @@ impl Desk {
 #[tokio::test]
 async fn with_redis_tools_the_manual_shows_what_a_failover_and_an_undo_print() {
     let scratch = scratch();
-    let mut lab = Command::new(binaries::built("redoubt-lab").unwrap());
-    lab.args(["up", "--init", "--archive"]).env_remove("CARGO").env("TMPDIR", scratch.path());
+    let mut lab = Command::new(binaries::built("redoubt-demo").unwrap());
+    lab.args(["up", "--init", "--archive"]).env("TMPDIR", scratch.path());
     let mut lab = lab.stdout(Stdio::piped()).kill_on_drop(true).spawn().unwrap();
     let mut lines = BufReader::new(lab.stdout.take().unwrap()).lines();
     let mut desk = Desk { notes: String::new(), folder: scratch.path().into() };
@@ -88,7 +88,7 @@ async fn with_redis_tools_the_manual_shows_what_a_failover_and_an_undo_print() {
     check_output(TUTORIAL, "history", &history);
     check_output("docs/monitoring.md", "history", &history);
 
-    desk.run(desk.note("redoubt-lab down").trim_end_matches(['`', '.'])).await.ends(0, &[]);
+    desk.run(desk.note("redoubt-demo down").trim_end_matches(['`', '.'])).await.ends(0, &[]);
     lab.wait().await.unwrap();
 }
 

@@ -8,10 +8,9 @@ use redoubt_lab::scratch::Scratch;
 /// Returns what the demo has printed.
 fn the_demo_kills_a_master_and_loses_nothing(mode: &str) -> String {
     let scratch = Scratch::for_test(env!("CARGO_TARGET_TMPDIR")).unwrap();
-    let mut lab = Command::new(built("redoubt-lab").unwrap());
+    let mut lab = Command::new(built("redoubt-demo").unwrap());
     lab.args(["demo", "--init", "--mode", mode, "--writers", "1", "--pace-ms", "10", "--keep"]);
-    // Under cargo the lab would build the servers first.
-    let output = lab.env_remove("CARGO").env("TMPDIR", scratch.path()).output().unwrap();
+    let output = lab.env("TMPDIR", scratch.path()).output().unwrap();
     let said = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
     assert!(output.status.success(), "{said}");
     for step in

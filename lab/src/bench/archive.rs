@@ -5,18 +5,18 @@
 
 use std::time::{Duration, Instant, SystemTime};
 
+use redoubt_harness::compare::System;
+use redoubt_harness::compare::filling::LIMIT;
+use redoubt_harness::compare::scenario::Scenario;
+use redoubt_harness::error::{LabError, Result};
+use redoubt_harness::loadgen::{Generator, Request, Workload};
+use redoubt_harness::procfs::{cpu_time_ns, peak_resident_bytes};
+use redoubt_harness::statistics::median;
+use redoubt_harness::wait;
 use serde::{Deserialize, Serialize};
 
 use super::insync::Loaded;
-use super::loadgen::{Generator, Request, Workload};
-use super::median;
-use super::procfs::{cpu_time_ns, peak_resident_bytes};
 use super::table::{Table, figure};
-use crate::compare::System;
-use crate::compare::filling::LIMIT;
-use crate::compare::scenario::Scenario;
-use crate::error::{LabError, Result};
-use crate::wait;
 
 const SET: Request<'static> = Request { line: "SET k:# $", value_size: 100 };
 /// The clients and the pipeline of each load.

@@ -1,10 +1,10 @@
 //! The figures of benchmarks that measure several systems at several sizes, and their table.
 
+use redoubt_harness::compare::System;
+use redoubt_harness::statistics::median;
 use serde::{Deserialize, Serialize};
 
-use super::median;
 use super::table::{Table, figure};
-use crate::compare::System;
 
 /// One figure of one system in one round.
 #[derive(Debug, Serialize, Deserialize)]

@@ -6,17 +6,16 @@ use std::process::{Child, ChildStdin, Command, Stdio};
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
+use redoubt_harness::compare::round::Order;
+use redoubt_harness::compare::runner::prepare;
+use redoubt_harness::error::{LabError, Result};
+use redoubt_harness::loadgen::aside;
+use redoubt_harness::scratch::Scratch;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::json;
 use tokio::io::{AsyncBufReadExt, BufReader, Lines};
 use tokio::process::ChildStdout;
-
-use super::speed::aside;
-use crate::compare::round::Order;
-use crate::compare::runner::prepare;
-use crate::error::{LabError, Result};
-use crate::scratch::Scratch;
 
 /// A child with its deployment. If the lab is killed, the child ends because its input does.
 pub(super) struct Deployed {

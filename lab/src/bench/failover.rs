@@ -1,24 +1,24 @@
 //! `bench failover` and `bench vip`: one fault, again and again on the same deployment.
 //!
-//! Each series is a round of [`compare`](crate::compare), and each of its passes is a round here. So an outage means the
+//! Each series is a round of [`compare`](redoubt_harness::compare), and each of its passes is a round here. So an outage means the
 //! same in both.
 
 use std::path::{Path, PathBuf};
 
+use redoubt_harness::compare::passes::Pass;
+use redoubt_harness::compare::results::Mode;
+use redoubt_harness::compare::round::Measured;
+use redoubt_harness::compare::runner::Outcomes;
+use redoubt_harness::compare::scenario::Scenario;
+use redoubt_harness::compare::{Runner, System};
+use redoubt_harness::error::{LabError, Result};
+use redoubt_harness::fault::Fault;
+use redoubt_harness::scratch::Scratch;
+use redoubt_harness::statistics::median;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::median;
 use super::table::{Table, figure};
-use crate::compare::passes::Pass;
-use crate::compare::results::Mode;
-use crate::compare::round::Measured;
-use crate::compare::runner::Outcomes;
-use crate::compare::scenario::Scenario;
-use crate::compare::{Runner, System};
-use crate::error::{LabError, Result};
-use crate::fault::Fault;
-use crate::scratch::Scratch;
 
 /// The rounds of one system under one fault.
 #[derive(Debug)]

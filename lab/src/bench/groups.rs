@@ -2,15 +2,16 @@
 
 use std::time::Duration;
 
+use redoubt_harness::compare::groups::Groups;
+use redoubt_harness::compare::results::Mode;
+use redoubt_harness::compare::round::Order;
+use redoubt_harness::compare::scenario::Scenario;
+use redoubt_harness::compare::{System, cost};
+use redoubt_harness::error::Result;
+use redoubt_harness::scratch::Scratch;
+use redoubt_harness::statistics::median;
+
 use super::by_size::{self, Sample};
-use super::median;
-use crate::compare::groups::Groups;
-use crate::compare::results::Mode;
-use crate::compare::round::Order;
-use crate::compare::scenario::Scenario;
-use crate::compare::{System, cost};
-use crate::error::Result;
-use crate::scratch::Scratch;
 
 /// The time for the work that follows a start, such as the last writes of the Sentinels' files.
 const SETTLE: Duration = Duration::from_secs(3);

@@ -3,22 +3,22 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use redoubt_harness::cluster::LIMIT;
+use redoubt_harness::compare::System;
+use redoubt_harness::compare::round::Order;
+use redoubt_harness::compare::scenario::Scenario;
+use redoubt_harness::compare::stage::Stage;
+use redoubt_harness::error::{LabError, Result};
+use redoubt_harness::loadgen::aside;
+use redoubt_harness::scratch::Scratch;
+use redoubt_harness::server::Server;
+use redoubt_harness::statistics::median;
+use redoubt_harness::tls;
 use redoubt_wire::slots::{SLOT_COUNT, key_slot};
 use serde::Serialize;
 
-use super::median;
-use super::speed::aside;
 use super::table::{Table, figure};
 use super::turns::{self, Load, Served};
-use crate::cluster::LIMIT;
-use crate::compare::System;
-use crate::compare::round::Order;
-use crate::compare::scenario::Scenario;
-use crate::compare::stage::Stage;
-use crate::error::{LabError, Result};
-use crate::scratch::Scratch;
-use crate::server::Server;
-use crate::tls;
 
 /// The options of `bench insync`.
 #[derive(Debug)]

@@ -3,18 +3,19 @@
 
 use std::collections::BTreeMap;
 
+use redoubt_harness::compare::results::{Counts, Mode};
+use redoubt_harness::compare::round::Order;
+use redoubt_harness::compare::runner::Outcomes;
+use redoubt_harness::compare::scenario::{Clients, Scenario, spelled};
+use redoubt_harness::compare::schedule::{Action, Fault, Target};
+use redoubt_harness::compare::{Runner, System};
+use redoubt_harness::error::{LabError, Result};
+use redoubt_harness::json::write_json;
+use redoubt_harness::statistics::median;
+use redoubt_harness::traffic::Kind;
 use serde::Serialize;
 
 use super::table::{Table, figure};
-use super::{median, write_json};
-use crate::compare::results::{Counts, Mode};
-use crate::compare::round::Order;
-use crate::compare::runner::Outcomes;
-use crate::compare::scenario::{Clients, Scenario, spelled};
-use crate::compare::schedule::{Action, Fault, Target};
-use crate::compare::{Runner, System};
-use crate::error::{LabError, Result};
-use crate::traffic::Kind;
 
 const PUBLISHED: &str = include_str!("../../../configs/lab/published.yaml");
 const RANDOM: &str = include_str!("../../../configs/lab/random.yaml");

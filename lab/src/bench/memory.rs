@@ -2,15 +2,17 @@
 
 pub mod churn;
 
+use redoubt_harness::error::{LabError, Result};
+use redoubt_harness::loadgen::aside;
+use redoubt_harness::loadgen::{self, Request};
+use redoubt_harness::peers::Contestant;
+use redoubt_harness::procfs;
+use redoubt_harness::scratch::Scratch;
+use redoubt_harness::server::{Server, ServerSpec};
 use serde::{Deserialize, Serialize};
 
-use super::loadgen::{self, Request};
-use super::speed::{PLAIN_OPTIONS, aside};
+use super::speed::PLAIN_OPTIONS;
 use super::table::{Table, figure};
-use super::{Contestant, procfs};
-use crate::error::{LabError, Result};
-use crate::scratch::Scratch;
-use crate::server::{Server, ServerSpec};
 
 /// A kind of data. Keys have 15 bytes, values and elements 16, the members of the large sorted set 20.
 struct Data {
@@ -97,7 +99,7 @@ async fn settle(server: &Server, counted_by: &[&str], keys: u64) -> Result<()> {
     let mut last = 0;
     let mut quiet = 0;
     let what = format!("{} holds {keys} keys and its used_memory stands still", server.name());
-    crate::wait::until(&what, std::time::Duration::from_secs(60), async || {
+    redoubt_harness::wait::until(&what, std::time::Duration::from_secs(60), async || {
         let size: u64 = server.ask(counted_by).await.map_err(|error| error.to_string())?;
         let (used, _) = memory(server).await.map_err(|error| error.to_string())?;
         // Tolerate small changes: each probe opens a connection, whose buffers count towards `used_memory`.

@@ -9,17 +9,19 @@ use std::time::{Duration, Instant};
 
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
+use redoubt_harness::client::{self, LONG_TIMEOUT};
+use redoubt_harness::error::{LabError, Result};
+use redoubt_harness::loadgen::aside;
+use redoubt_harness::process::{Process, describe};
+use redoubt_harness::scratch::Scratch;
+use redoubt_harness::server::{Location, Server, ServerSpec};
+use redoubt_harness::statistics::median;
+use redoubt_harness::wait;
+use redoubt_harness::{loadgen, procfs};
 use serde::Serialize;
 
-use super::speed::aside;
+use super::sync;
 use super::table::{Table, figure};
-use super::{loadgen, median, procfs, sync};
-use crate::client::{self, LONG_TIMEOUT};
-use crate::error::{LabError, Result};
-use crate::process::{Process, describe};
-use crate::scratch::Scratch;
-use crate::server::{Location, Server, ServerSpec};
-use crate::wait;
 
 const TOOL_LIMIT: Duration = Duration::from_secs(3600);
 /// The start of the line with which `move` says that it has caught up.

@@ -11,17 +11,18 @@ use std::net::SocketAddr;
 use std::os::unix::fs::FileExt;
 use std::time::Duration;
 
+use redoubt_harness::client;
+use redoubt_harness::error::{LabError, Result};
+use redoubt_harness::loadgen::aside;
+use redoubt_harness::loadgen::{Batch, ReplyScanner, Request};
+use redoubt_harness::peers::Contestant;
+use redoubt_harness::scratch::Scratch;
+use redoubt_harness::server::ServerSpec;
 use redoubt_net::blocking::Stream;
 use serde::Serialize;
 
-use super::Contestant;
-use super::loadgen::{Batch, ReplyScanner, Request};
-use super::speed::{PLAIN_OPTIONS, aside};
+use super::speed::PLAIN_OPTIONS;
 use super::table::{Table, figure};
-use crate::client;
-use crate::error::{LabError, Result};
-use crate::scratch::Scratch;
-use crate::server::ServerSpec;
 
 /// The number of turns (batches of commands) after which the busiest thread is taken to be the serving one.
 const TURNS_TO_FIND: usize = 2_000;
@@ -153,7 +154,8 @@ impl Client {
         let mut answered = 0;
         while answered < batch.requests() as u64 {
             let length = self.stream.read(&mut self.chunk).map_err(self.lost())?;
-            answered += super::loadgen::count_replies(&mut scanner, &self.chunk[..length], self.addr)?;
+            answered +=
+                redoubt_harness::loadgen::count_replies(&mut scanner, &self.chunk[..length], self.addr)?;
         }
         Ok(())
     }

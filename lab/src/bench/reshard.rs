@@ -7,19 +7,20 @@ use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
 use futures_util::{TryStreamExt, stream};
+use redoubt_harness::client::{self, LONG_TIMEOUT};
+use redoubt_harness::cluster::reshard::Way;
+use redoubt_harness::cluster::{Cluster, Shape};
+use redoubt_harness::error::{LabError, Result};
+use redoubt_harness::history::{Anomaly, History, Op, Outcome, Request, check, ms};
+use redoubt_harness::peers::Contestant;
+use redoubt_harness::scratch::Scratch;
+use redoubt_harness::server::Server;
+use redoubt_harness::statistics::median;
+use redoubt_harness::traffic::{Profile, Traffic};
 use redoubt_wire::slots::key_slot;
 use serde::Serialize;
 
 use super::table::{Table, figure};
-use super::{Contestant, median};
-use crate::client::{self, LONG_TIMEOUT};
-use crate::cluster::reshard::Way;
-use crate::cluster::{Cluster, Shape};
-use crate::error::{LabError, Result};
-use crate::history::{Anomaly, History, Op, Outcome, Request, check, ms};
-use crate::scratch::Scratch;
-use crate::server::Server;
-use crate::traffic::{Profile, Traffic};
 
 const FILL_BATCH: usize = 2_000;
 const BATCHES_UNDER_WAY: usize = 4;
@@ -214,7 +215,7 @@ impl Noticed {
 fn percentile_of(values: impl Iterator<Item = f64>, percent: u8) -> Option<f64> {
     let mut sorted: Vec<f64> = values.collect();
     sorted.sort_by(f64::total_cmp);
-    super::percentile(&sorted, percent.into())
+    redoubt_harness::statistics::percentile(&sorted, percent.into())
 }
 
 /// The table of migrations: the median duration in seconds, the worst round's latencies, and the sums of the counts.

@@ -4,18 +4,19 @@
 
 use std::collections::BTreeMap;
 
+use redoubt_harness::compare::Runner;
+use redoubt_harness::compare::results::{Mode, Op, Outcome};
+use redoubt_harness::compare::round::{Measured, Order};
+use redoubt_harness::compare::runner::Outcomes;
+use redoubt_harness::compare::scenario::{Clients, Load, Scenario, spelled};
+use redoubt_harness::compare::schedule::{Action, Fault, Target};
+use redoubt_harness::error::{LabError, Result};
+use redoubt_harness::json::write_json;
+use redoubt_harness::statistics::median;
+use redoubt_harness::traffic::Kind;
 use serde::Serialize;
 
 use super::table::{Table, figure};
-use super::{median, write_json};
-use crate::compare::Runner;
-use crate::compare::results::{Mode, Op, Outcome};
-use crate::compare::round::{Measured, Order};
-use crate::compare::runner::Outcomes;
-use crate::compare::scenario::{Clients, Load, Scenario, spelled};
-use crate::compare::schedule::{Action, Fault, Target};
-use crate::error::{LabError, Result};
-use crate::traffic::Kind;
 
 /// How long a master serves before its restart: longer than down-after, so that it is not considered flapping.
 const SERVICE_MS: u64 = 1_200;

@@ -12,18 +12,18 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 use std::{fs, thread};
 
+use redoubt_harness::client::{self, Blocking};
+use redoubt_harness::error::{LabError, Result};
+use redoubt_harness::loadgen::aside;
+use redoubt_harness::loadgen::{self, Generator, Request, Workload};
+use redoubt_harness::peers::Contestant;
+use redoubt_harness::scratch::Scratch;
+use redoubt_harness::server::{Server, ServerSpec};
+use redoubt_harness::wait;
 use redoubt_net::blocking::Stream;
 use serde::{Deserialize, Serialize};
 
-use super::Contestant;
-use super::loadgen::{self, Generator, Request, Workload};
-use super::speed::aside;
 use super::table::{Table, figure};
-use crate::client::{self, Blocking};
-use crate::error::{LabError, Result};
-use crate::scratch::Scratch;
-use crate::server::{Server, ServerSpec};
-use crate::wait;
 
 const SMALL: Request<'_> = Request { line: "SET key:# $", value_size: 1024 };
 const LARGE: Request<'_> = Request { line: "SET large:# $", value_size: 256 * 1024 };
@@ -200,7 +200,7 @@ async fn measure(
         server: name.into(),
         dataset: dataset.into(),
         kind,
-        save_ms: super::median(times).unwrap_or_default(),
+        save_ms: redoubt_harness::statistics::median(times).unwrap_or_default(),
         idle: noticed(idle, idle_s),
         saving: noticed(saving, saving_s),
         extra_mib: (most - before) as f64 / f64::from(1 << 20),

@@ -4,12 +4,13 @@
 
 use std::time::{Duration, Instant};
 
+use redoubt_harness::compare::disks::SlowDisks;
+use redoubt_harness::compare::scenario::Scenario;
+use redoubt_harness::compare::{System, cost};
+use redoubt_harness::error::Result;
+
 use super::by_size::{self, Sample};
 use super::insync::Loaded;
-use crate::compare::disks::SlowDisks;
-use crate::compare::scenario::Scenario;
-use crate::compare::{System, cost};
-use crate::error::Result;
 
 /// Disks that add no time, but count their syncs.
 const COUNTING_DISKS: SlowDisks = SlowDisks::of_sync_ms(0);

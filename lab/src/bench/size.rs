@@ -6,20 +6,20 @@
 
 use std::time::{Duration, Instant};
 
+use redoubt_harness::client::Role;
+use redoubt_harness::compare::System;
+use redoubt_harness::compare::disks::empty_volume;
+use redoubt_harness::compare::filling::{Dataset, LIMIT};
+use redoubt_harness::compare::scenario::{Load, Scenario};
+use redoubt_harness::error::{LabError, Result};
+use redoubt_harness::history::{Outcome, ms};
+use redoubt_harness::server::Server;
+use redoubt_harness::statistics::{median, percentile};
+use redoubt_harness::wait;
 use serde::Serialize;
 
 use super::insync::Loaded;
 use super::table::{Table, figure};
-use super::{median, percentile};
-use crate::client::Role;
-use crate::compare::System;
-use crate::compare::disks::empty_volume;
-use crate::compare::filling::{Dataset, LIMIT};
-use crate::compare::scenario::{Load, Scenario};
-use crate::error::{LabError, Result};
-use crate::history::{Outcome, ms};
-use crate::server::Server;
-use crate::wait;
 
 /// The names of the figures, in the order in which a round measures them. All are in milliseconds.
 const FIGURES: [&str; 6] =

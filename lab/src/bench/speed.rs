@@ -16,16 +16,19 @@ use std::time::Duration;
 
 use nix::sched::sched_getaffinity;
 use nix::unistd::Pid;
+use redoubt_harness::error::{LabError, Result};
+use redoubt_harness::launcher::pin_to;
+use redoubt_harness::loadgen::aside;
+use redoubt_harness::loadgen::{self, Generator, Observed, Request, Workload};
+use redoubt_harness::peers::Contestant;
+use redoubt_harness::procfs;
+use redoubt_harness::scratch::Scratch;
+use redoubt_harness::server::{Server, ServerSpec};
+use redoubt_harness::statistics::median;
 use serde::{Deserialize, Serialize};
 
-use super::loadgen::{self, Generator, Observed, Request, Workload};
 use super::requests::Kind;
 use super::table::{Table, figure};
-use super::{Contestant, median, procfs};
-use crate::error::{LabError, Result};
-use crate::launcher::pin_to;
-use crate::scratch::Scratch;
-use crate::server::{Server, ServerSpec};
 
 /// Options that every Redis-compatible server takes: no persistence, in the foreground.
 pub const PLAIN_OPTIONS: [&str; 6] = ["--save", "", "--appendonly", "no", "--daemonize", "no"];
@@ -177,9 +180,11 @@ async fn start(contestant: &Contestant, lines: Vec<&str>, core: usize, scratch: 
 /// Assigns all slots to a node, which makes it a one-node cluster.
 async fn take_all_slots(server: &Server) -> Result<()> {
     server.ask::<()>(&["CLUSTER", "ADDSLOTSRANGE", "0", "16383"]).await?;
-    crate::wait::until(&format!("{} serves all slots", server.name()), Duration::from_secs(20), async || {
-        server.ask::<()>(&["EXISTS", "key"]).await.map_err(|error| error.to_string())
-    })
+    redoubt_harness::wait::until(
+        &format!("{} serves all slots", server.name()),
+        Duration::from_secs(20),
+        async || server.ask::<()>(&["EXISTS", "key"]).await.map_err(|error| error.to_string()),
+    )
     .await
 }
 
@@ -201,13 +206,6 @@ async fn measure(
     })
     .await?;
     Ok(Sample::new(server, request, workload.pipeline, &observed, cpu_ns))
-}
-
-/// Runs blocking work on its own thread, so that Ctrl-C still works.
-pub(crate) async fn aside<T: Send + 'static>(work: impl FnOnce() -> Result<T> + Send + 'static) -> Result<T> {
-    let (done, result) = tokio::sync::oneshot::channel();
-    std::thread::spawn(move || done.send(work()));
-    result.await.unwrap_or_else(|_| Err(LabError::Other("the load generator panicked".into())))
 }
 
 /// A core for the server and one for the client.

@@ -5,15 +5,16 @@
 
 use std::time::{Duration, Instant};
 
+use redoubt_harness::error::{LabError, Result};
+use redoubt_harness::loadgen::aside;
+use redoubt_harness::loadgen::{self, Request};
+use redoubt_harness::peers::Contestant;
+use redoubt_harness::scratch::Scratch;
+use redoubt_harness::server::{Server, ServerSpec};
+use redoubt_harness::statistics::median;
 use serde::Serialize;
 
-use super::loadgen::{self, Request};
-use super::speed::aside;
 use super::table::{Table, figure};
-use super::{Contestant, median};
-use crate::error::{LabError, Result};
-use crate::scratch::Scratch;
-use crate::server::{Server, ServerSpec};
 
 pub(super) const SMALL: Request<'_> = Request { line: "SET key:# $", value_size: 16 };
 const SYNC_LIMIT: Duration = Duration::from_secs(600);

@@ -5,15 +5,15 @@
 
 use std::time::Duration;
 
+use redoubt_harness::compare::System;
+use redoubt_harness::compare::round::Order;
+use redoubt_harness::compare::scenario::Scenario;
+use redoubt_harness::error::Result;
+use redoubt_harness::statistics::median;
 use serde::{Deserialize, Serialize};
 
-use super::median;
 use super::table::{Table, figure};
 use super::turns::{self, Load, Served, Turn};
-use crate::compare::System;
-use crate::compare::round::Order;
-use crate::compare::scenario::Scenario;
-use crate::error::Result;
 use crate::report::figures::number;
 
 /// The name of the first system when it runs with `init --no-in-sync`.
@@ -85,7 +85,7 @@ pub async fn run(options: &Options) -> Result<Vec<Sample>> {
     let mut usual = Vec::from_iter(options.pipelines.iter().map(|&pipeline| Load { pipeline, ..many }));
     let plan = if options.cost {
         // Fail now rather than after minutes, if this machine allows no namespaces.
-        crate::netns::isolating_prefix()?;
+        redoubt_harness::netns::isolating_prefix()?;
         let one = Load { clients: 1, ..many };
         usual.push(one);
         vec![
@@ -191,4 +191,36 @@ pub fn table(options: &Options, samples: &[Sample]) -> Table {
         }
     }
     table
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_table_of_costs_has_a_row_for_each_load_and_a_column_for_each_system() {
+        let mut samples = Vec::new();
+        for (variant, clients, pipeline) in [(Variant::Unchanged, 4, 16), (Variant::Distant, 1, 1)] {
+            for (system, per_second) in [("redoubt-node", 800.0), (WITHOUT_SET, 900.0)] {
+                let (system, version) = (system.into(), String::new());
+                let served = Served { per_second, ..Served::default() };
+                samples.push(Sample {
+                    system,
+                    version,
+                    variant,
+                    keys: 1,
+                    clients,
+                    pipeline,
+                    round: 1,
+                    served,
+                });
+            }
+        }
+        assert_eq!(
+            cost_table(&samples, str::to_string).markdown(),
+            "| requests a second | Redoubt | without the set |\n|---|--:|--:|\n\
+             | 4 clients, pipelines of 16 | 800 | 900 |\n| one client, 1 ms between hosts | 800 | 900 |\n"
+        );
+        assert_eq!(rates(&samples, "4 clients, pipelines of 16"), ["800"]);
+    }
 }

@@ -8,21 +8,22 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use redoubt_harness::binaries::Binaries;
+use redoubt_harness::client::{Blocking, LONG_TIMEOUT};
+use redoubt_harness::cluster::{self, Cluster, Topology};
+use redoubt_harness::deployment::{self, Deployment};
+use redoubt_harness::error::{LabError, Result};
+use redoubt_harness::loadgen::aside;
+use redoubt_harness::peers::Contestant;
+use redoubt_harness::scratch::Scratch;
+use redoubt_harness::server::{Server, ServerSpec};
+use redoubt_harness::subscription::Subscription;
 use redoubt_net::open_files;
 use serde::Serialize;
 
-use super::Contestant;
 use super::memory::memory;
-use super::speed::{PLAIN_OPTIONS, aside};
+use super::speed::PLAIN_OPTIONS;
 use super::table::{Table, figure};
-use crate::binaries::Binaries;
-use crate::client::{Blocking, LONG_TIMEOUT};
-use crate::cluster::{self, Cluster, Topology};
-use crate::deployment::{self, Deployment};
-use crate::error::{LabError, Result};
-use crate::scratch::Scratch;
-use crate::server::{Server, ServerSpec};
-use crate::subscription::Subscription;
 
 /// The file descriptors needed besides those of the idle connections.
 const SPARE_FILES: usize = 200;
@@ -92,7 +93,7 @@ pub struct Storm {
     pub failover: bool,
 }
 
-/// Measures the memory of each server, then a storm in each mode. The process has to [require](crate::tls) TLS.
+/// Measures the memory of each server, then a storm in each mode. The process has to [require](redoubt_harness::tls) TLS.
 pub async fn run(options: &Options) -> Result<Figures> {
     let files = (options.connections + SPARE_FILES) as u64;
     if open_files::raise_to(files) < files {

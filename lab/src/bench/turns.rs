@@ -5,17 +5,17 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use redoubt_harness::compare::round::Order;
+use redoubt_harness::error::{LabError, Result};
+use redoubt_harness::loadgen::aside;
+use redoubt_harness::loadgen::{Generator, Request, Workload, fill};
+use redoubt_harness::scratch::Scratch;
+use redoubt_harness::tls::Tls;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::child::{Deployed, receive};
 use super::insync::Loaded;
-use super::loadgen::{Generator, Request, Workload, fill};
-use super::speed::aside;
-use crate::compare::round::Order;
-use crate::error::{LabError, Result};
-use crate::scratch::Scratch;
-use crate::tls::Tls;
 
 /// The hidden subcommand that runs one of the deployments.
 pub const VERB: &str = "run-turns";

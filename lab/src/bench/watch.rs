@@ -13,15 +13,16 @@ use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use rand::seq::IndexedRandom;
 use redis::Client;
 use redis::aio::PubSub;
+use redoubt_harness::error::{LabError, Result};
+use redoubt_harness::played::PlayedPair;
+use redoubt_harness::procfs;
+use redoubt_harness::scratch::Scratch;
+use redoubt_harness::server::{Server, ServerSpec};
+use redoubt_harness::statistics::median;
+use redoubt_harness::wait;
 use serde::Serialize;
 
 use super::table::{Table, figure};
-use super::{median, procfs};
-use crate::error::{LabError, Result};
-use crate::played::PlayedPair;
-use crate::scratch::Scratch;
-use crate::server::{Server, ServerSpec};
-use crate::wait;
 
 /// How long a Sentinel may take to know all nodes and be connected to them.
 const KNOWN_LIMIT: Duration = Duration::from_secs(60);

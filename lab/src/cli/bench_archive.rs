@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use clap::Args;
-use redoubt_lab::Result;
-use redoubt_lab::bench::archive::{self, Options};
+use redoubt_harness::Result;
 
 use super::common::{DeploymentArgs, Mode, RepeatArgs, save};
+use crate::bench::archive::{self, Options};
 
 #[derive(Args, Debug)]
 #[command(mut_arg("rounds", |rounds| rounds.help("How often all is measured")))]

@@ -4,15 +4,15 @@ use std::time::Duration;
 
 use clap::builder::PossibleValuesParser;
 use clap::{Args, ValueEnum};
-use redoubt_lab::bench::clients::libraries::LIBRARIES;
-use redoubt_lab::bench::clients::{self, Options, Setup};
-use redoubt_lab::cluster::Shape;
-use redoubt_lab::compare::scenario::Clients;
-use redoubt_lab::fault::Fault;
-use redoubt_lab::traffic::Kind;
-use redoubt_lab::{LabError, Result};
+use redoubt_harness::cluster::Shape;
+use redoubt_harness::compare::scenario::Clients;
+use redoubt_harness::fault::Fault;
+use redoubt_harness::traffic::Kind;
+use redoubt_harness::{LabError, Result};
 
 use super::common::{DeploymentArgs, KeysArgs, Mode, RepeatArgs, count, save};
+use crate::bench::clients::libraries::LIBRARIES;
+use crate::bench::clients::{self, Options, Setup};
 
 #[derive(Args, Debug)]
 #[command(mut_arg("keys", |keys| keys.requires("init")))]

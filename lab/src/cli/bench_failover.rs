@@ -4,15 +4,15 @@ use std::path::PathBuf;
 
 use clap::builder::{PossibleValue, PossibleValuesParser};
 use clap::{Args, ValueEnum};
-use redoubt_lab::Result;
-use redoubt_lab::bench::failover::{self, Series};
-use redoubt_lab::binaries::Binaries;
-use redoubt_lab::compare::System;
-use redoubt_lab::fault::{Fault, heed_refusals};
+use redoubt_harness::Result;
+use redoubt_harness::binaries::Binaries;
+use redoubt_harness::compare::System;
+use redoubt_harness::fault::{Fault, heed_refusals};
 
 use super::common::{
     DeploymentArgs, InitArgs, KeysArgs, LoadArgs, Mode, RepeatArgs, count, peer_systems, save,
 };
+use crate::bench::failover::{self, Series};
 
 const OFFERED: [Fault; 6] = [
     Fault::Sigkill,

@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use clap::Args;
-use redoubt_lab::Result;
-use redoubt_lab::bench::by_size;
-use redoubt_lab::bench::groups::{self, Options};
-use redoubt_lab::compare::disks::SlowDisks;
+use redoubt_harness::Result;
+use redoubt_harness::compare::disks::SlowDisks;
 
 use super::common::{DeploymentArgs, Mode, RepeatArgs, SystemsArgs, count, save};
 use super::compare::distinct;
+use crate::bench::by_size;
+use crate::bench::groups::{self, Options};
 
 #[derive(Args, Debug)]
 #[command(mut_arg("rounds", |rounds| rounds.default_value("3").help("How often each system is measured at each size")))]

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use clap::Args;
-use redoubt_lab::Result;
-use redoubt_lab::bench::insync::{self, Options};
-use redoubt_lab::compare::results::Mode;
+use redoubt_harness::Result;
+use redoubt_harness::compare::results::Mode;
 
 use super::common::{DeploymentArgs, RepeatArgs, count, save};
+use crate::bench::insync::{self, Options};
 
 #[derive(Args, Debug)]
 #[command(mut_arg("rounds", |rounds| rounds.help("How often each deployment is loaded")))]

@@ -1,12 +1,12 @@
 //! The command line of `redoubt-lab bench loss`.
 
 use clap::Args;
-use redoubt_lab::Result;
-use redoubt_lab::bench::loss::{self, Experiment, Options};
-use redoubt_lab::compare::results::Mode;
+use redoubt_harness::Result;
+use redoubt_harness::compare::results::Mode;
 
 use super::common::count;
 use super::compare::{RunArgs, distinct};
+use crate::bench::loss::{self, Experiment, Options};
 
 #[derive(Args, Debug)]
 pub struct LossArgs {

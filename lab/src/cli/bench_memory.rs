@@ -1,9 +1,10 @@
 //! The command line of `redoubt-lab bench memory`.
 
 use clap::Args;
-use redoubt_lab::{Result, bench};
+use redoubt_harness::Result;
 
 use super::common::{ServersArgs, save};
+use crate::bench;
 
 #[derive(Args, Debug)]
 pub struct MemoryArgs {

@@ -4,12 +4,13 @@ use std::num::NonZeroUsize;
 use std::path::PathBuf;
 
 use clap::Args;
-use redoubt_lab::bench::moving::{self, Options, Type};
-use redoubt_lab::bench::{Contestant, peers};
-use redoubt_lab::binaries::{self, Binaries};
-use redoubt_lab::{LabError, Result};
+use redoubt_harness::binaries::{self, Binaries};
+use redoubt_harness::peers;
+use redoubt_harness::peers::Contestant;
+use redoubt_harness::{LabError, Result};
 
 use super::common::save;
+use crate::bench::moving::{self, Options, Type};
 
 #[derive(Args, Debug)]
 pub struct MoveArgs {

@@ -1,10 +1,11 @@
 //! The command line of `redoubt-lab bench reshard`.
 
 use clap::Args;
-use redoubt_lab::traffic::Profile;
-use redoubt_lab::{Result, bench};
+use redoubt_harness::Result;
+use redoubt_harness::traffic::Profile;
 
 use super::common::{ServersArgs, count, save};
+use crate::bench;
 
 #[derive(Args, Debug)]
 pub struct ReshardArgs {

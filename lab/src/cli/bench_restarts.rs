@@ -1,12 +1,12 @@
 //! The command line of `redoubt-lab bench restarts`.
 
 use clap::Args;
-use redoubt_lab::Result;
-use redoubt_lab::bench::restarts::{self, Options};
-use redoubt_lab::traffic::Kind;
+use redoubt_harness::Result;
+use redoubt_harness::traffic::Kind;
 
 use super::common::count;
 use super::compare::{RunArgs, distinct};
+use crate::bench::restarts::{self, Options};
 
 #[derive(Args, Debug)]
 pub struct RestartsArgs {

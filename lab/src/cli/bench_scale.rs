@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use clap::Args;
-use redoubt_lab::bench::by_size;
-use redoubt_lab::bench::scale::{self, Options};
-use redoubt_lab::{LabError, Result};
+use redoubt_harness::{LabError, Result};
 
 use super::common::{DeploymentArgs, Mode, RepeatArgs, SystemsArgs, count, save};
 use super::compare::distinct;
+use crate::bench::by_size;
+use crate::bench::scale::{self, Options};
 
 #[derive(Args, Debug)]
 #[command(mut_arg("rounds", |rounds| rounds.default_value("3").help("How often each system is measured at each size")))]

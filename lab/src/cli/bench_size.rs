@@ -1,12 +1,12 @@
 //! The command line of `redoubt-lab bench size`.
 
 use clap::Args;
-use redoubt_lab::Result;
-use redoubt_lab::bench::size::{self, Options};
-use redoubt_lab::compare::scenario::Span;
+use redoubt_harness::Result;
+use redoubt_harness::compare::scenario::Span;
 
 use super::common::{DeploymentArgs, Mode, RepeatArgs, SystemsArgs, save};
 use super::compare::distinct;
+use crate::bench::size::{self, Options};
 
 #[derive(Args, Debug)]
 #[command(mut_arg("rounds", |rounds| rounds.default_value("3").help("How often each system is measured at each size")))]

@@ -4,13 +4,14 @@ use std::time::Duration;
 
 use clap::Args;
 use clap::builder::PossibleValuesParser;
-use redoubt_lab::bench::requests::KINDS;
-use redoubt_lab::bench::speed::everyday;
-use redoubt_lab::bench::speed::rows::ROWS;
-use redoubt_lab::bench::{self, Contestant};
-use redoubt_lab::{LabError, Result, tls};
+use redoubt_harness::peers::Contestant;
+use redoubt_harness::{LabError, Result, tls};
 
 use super::common::{ServersArgs, save};
+use crate::bench;
+use crate::bench::requests::KINDS;
+use crate::bench::speed::everyday;
+use crate::bench::speed::rows::ROWS;
 
 #[derive(Args, Debug)]
 pub struct SpeedArgs {

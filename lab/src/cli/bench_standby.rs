@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use clap::{Args, value_parser};
-use redoubt_lab::Result;
-use redoubt_lab::bench::standby::{self, Options};
-use redoubt_lab::compare::results::Mode;
-use redoubt_lab::compare::scenario::{Line, Load};
+use redoubt_harness::Result;
+use redoubt_harness::compare::results::Mode;
+use redoubt_harness::compare::scenario::{Line, Load};
 
 use super::common::{DeploymentArgs, RepeatArgs, save};
+use crate::bench::standby::{self, Options};
 
 #[derive(Args, Debug)]
 #[command(mut_arg("rounds", |rounds| rounds.default_value("3").help("How often each trial runs")))]

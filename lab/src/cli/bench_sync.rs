@@ -3,10 +3,10 @@
 use std::num::NonZeroUsize;
 
 use clap::Args;
-use redoubt_lab::Result;
-use redoubt_lab::bench::sync;
+use redoubt_harness::Result;
 
 use super::common::{ServersArgs, save};
+use crate::bench::sync;
 
 #[derive(Args, Debug)]
 pub struct SyncArgs {

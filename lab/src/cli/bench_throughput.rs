@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use clap::Args;
-use redoubt_lab::bench::throughput::{self, Options};
-use redoubt_lab::{LabError, Result};
+use redoubt_harness::{LabError, Result};
 
 use super::common::{DeploymentArgs, Mode, RepeatArgs, SystemsArgs, count, save};
 use super::compare::distinct;
+use crate::bench::throughput::{self, Options};
 
 #[derive(Args, Debug)]
 #[command(mut_arg("rounds", |rounds| rounds.help("How often each deployment is loaded with each pipeline")))]

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use clap::{Args, value_parser};
-use redoubt_lab::bench::tls::{self, Options};
-use redoubt_lab::binaries::Binaries;
-use redoubt_lab::{LabError, Result};
+use redoubt_harness::binaries::Binaries;
+use redoubt_harness::{LabError, Result};
 
 use super::common::{ServersArgs, count, save};
+use crate::bench::tls::{self, Options};
 
 #[derive(Args, Debug)]
 pub struct TlsArgs {

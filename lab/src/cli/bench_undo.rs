@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use clap::{Args, value_parser};
-use redoubt_lab::Result;
-use redoubt_lab::bench::undo::{self, Options, Past};
+use redoubt_harness::Result;
 
 use super::common::{DeploymentArgs, Mode, RepeatArgs, save};
+use crate::bench::undo::{self, Options, Past};
 
 #[derive(Args, Debug)]
 #[command(mut_arg("rounds", |rounds| rounds.help("How often both archives are measured")))]

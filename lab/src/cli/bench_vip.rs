@@ -3,16 +3,16 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use redoubt_lab::Result;
-use redoubt_lab::bench::failover::Series;
-use redoubt_lab::binaries::{self, Binaries};
-use redoubt_lab::compare::System;
-use redoubt_lab::compare::scenario::{Clients, Load, Mover};
-use redoubt_lab::fault::Fault;
-use redoubt_lab::traffic::Kind;
+use redoubt_harness::Result;
+use redoubt_harness::binaries::{self, Binaries};
+use redoubt_harness::compare::System;
+use redoubt_harness::compare::scenario::{Clients, Load, Mover};
+use redoubt_harness::fault::Fault;
+use redoubt_harness::traffic::Kind;
 
 use super::bench_failover::{WITH_INIT, measure};
 use super::common::{DeploymentArgs, InitArgs, KeysArgs, Mode, RepeatArgs, one_of, peer_systems};
+use crate::bench::failover::Series;
 
 const USUAL: [Fault; 4] = [Fault::Sigkill, Fault::Sigstop, Fault::Cut, Fault::Manual];
 const OFFERED: [Fault; 8] = [

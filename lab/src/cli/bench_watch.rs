@@ -4,10 +4,11 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
-use redoubt_lab::binaries::Binaries;
-use redoubt_lab::{Result, bench};
+use redoubt_harness::Result;
+use redoubt_harness::binaries::Binaries;
 
 use super::common::save;
+use crate::bench;
 
 #[derive(Args, Debug)]
 pub struct WatchArgs {

@@ -3,11 +3,11 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use redoubt_lab::binaries::Binaries;
-use redoubt_lab::compare::results::Mode;
-use redoubt_lab::compare::{Runner, Scenarios, System};
-use redoubt_lab::tool::shell_word;
-use redoubt_lab::{LabError, Result};
+use redoubt_harness::binaries::Binaries;
+use redoubt_harness::compare::results::Mode;
+use redoubt_harness::compare::{Runner, Scenarios, System};
+use redoubt_harness::tool::shell_word;
+use redoubt_harness::{LabError, Result};
 
 use super::common::{InitArgs, count};
 
@@ -81,7 +81,11 @@ pub async fn run(args: CompareArgs) -> Result<()> {
         }
         return Ok(());
     }
-    scenarios.compare(&args.run.runner()?, args.rounds, &command_line()).await
+    let report = |comparisons: &[_], folder: &_| {
+        println!("\n{}", crate::report::write(comparisons, folder)?.trim_end());
+        Ok(())
+    };
+    scenarios.compare(&args.run.runner()?, args.rounds, &command_line(), report).await
 }
 
 pub fn demand_distinct_names(systems: &[System]) -> Result<()> {

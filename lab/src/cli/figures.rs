@@ -3,10 +3,10 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use redoubt_lab::figures::{self, Options};
-use redoubt_lab::{LabError, Result, binaries};
+use redoubt_harness::{LabError, Result, binaries};
 
 use super::common::count;
+use crate::figures::{self, Options};
 
 #[derive(Args, Debug)]
 pub struct FiguresArgs {

@@ -3,11 +3,12 @@
 use std::process::ExitCode;
 
 use clap::{Args, ValueEnum};
-use redoubt_lab::sim::campaign::Campaign;
-use redoubt_lab::sim::plan::{Flaw, Scenario, SentinelMistake};
-use redoubt_lab::sim::report;
-use redoubt_lab::sim::run::Trace;
 use redoubt_planted::Planted;
+use redoubt_sim::campaign::Campaign;
+use redoubt_sim::plan::{Flaw, Scenario, SentinelMistake};
+use redoubt_sim::run::Trace;
+
+use crate::sim_report;
 
 /// What is simulated.
 #[derive(Args, Debug)]
@@ -73,9 +74,9 @@ impl SimArgs {
         let sound = match self.seed {
             Some(seed) => {
                 let trace = Trace { events: self.trace, logs: self.logs };
-                report::replay(seed, self.scenario, planted, trace)
+                sim_report::replay(seed, self.scenario, planted, trace)
             }
-            None => report::campaign(&Campaign {
+            None => sim_report::campaign(&Campaign {
                 runs: if self.failovers.is_some() { u64::MAX } else { self.runs },
                 failovers: self.failovers,
                 scenario: self.scenario,

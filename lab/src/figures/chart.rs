@@ -1,12 +1,12 @@
 //! The chart of outage and loss: a row for each scenario, and in each mode a panel for each of the two.
 
 use maud::{Markup, html};
+use redoubt_harness::compare::results::Mode;
+use redoubt_harness::error::Result;
+use redoubt_harness::statistics::percentile;
 
 use super::TITLES;
 use super::faults::{MODES, dagger, in_mode, outage_ms};
-use crate::bench::percentile;
-use crate::compare::results::Mode;
-use crate::error::Result;
 use crate::report::figures::{Column, Report, number};
 
 /// These stay distinct for colour-blind readers.

@@ -1,13 +1,14 @@
 //! The cells and tables of the benchmarks.
 
+use redoubt_harness::compare::passes::Pass;
+use redoubt_harness::error::Result;
+use redoubt_harness::statistics::median;
 use serde::Deserialize;
 
 use super::{SYSTEMS, TITLES, cells, faults, lacking, whole};
 use crate::bench::speed::everyday;
 use crate::bench::table::Table;
-use crate::bench::{archive, by_size, median, memory, saves, speed, throughput};
-use crate::compare::passes::Pass;
-use crate::error::Result;
+use crate::bench::{archive, by_size, memory, saves, speed, throughput};
 
 /// The rounds of one system in `bench vip`.
 #[derive(Deserialize)]

@@ -1,8 +1,9 @@
 //! The cells about faults, from the reports of `compare`.
 
+use redoubt_harness::compare::results::Mode;
+use redoubt_harness::error::Result;
+
 use super::{SYSTEMS, cells, lacking, whole};
-use crate::compare::results::Mode;
-use crate::error::Result;
 use crate::report::figures::{Column, Report, Spread, number};
 use crate::report::metrics::{self, OUTAGE};
 

@@ -16,11 +16,10 @@ use std::path::{Path, PathBuf};
 
 use futures_util::{StreamExt, stream};
 use page::Page;
+use redoubt_harness::error::{LabError, Result};
+use redoubt_harness::view::View;
 use store::Store;
 use template::Step;
-
-use crate::error::{LabError, Result};
-use crate::view::View;
 
 /// The names of the systems in the results, and in the manual. Redoubt comes first.
 const SYSTEMS: [&str; 3] = ["redoubt", "redis-8.8", "valkey-9.1"];

@@ -2,12 +2,13 @@
 
 use std::path::Path;
 
+use redoubt_harness::compare::results::Comparison;
+use redoubt_harness::error::{LabError, Result};
+
 use super::store::Store;
 use super::template::{self, Step};
 use super::{SCENARIOS, SYSTEMS, cells, chart, costs, faults};
 use crate::bench::{clients, undo};
-use crate::compare::results::Comparison;
-use crate::error::{LabError, Result};
 use crate::report::figures::{Column, Report, number};
 
 /// The results so far.

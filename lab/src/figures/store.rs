@@ -11,6 +11,14 @@ use std::time::Duration;
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
+use redoubt_harness::binaries::{NODE_ENV, SENTINEL_ENV};
+use redoubt_harness::compare::disks::files_under;
+use redoubt_harness::compare::machine;
+use redoubt_harness::error::{LabError, Result};
+use redoubt_harness::json::read_json;
+use redoubt_harness::json::write_json;
+use redoubt_harness::process::describe;
+use redoubt_harness::tool::output_of;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
@@ -19,14 +27,6 @@ use tokio::process::{Child, Command};
 
 use super::template::Step;
 use super::{Options, SYSTEMS, read, write};
-use crate::bench::write_json;
-use crate::binaries::{NODE_ENV, SENTINEL_ENV};
-use crate::compare::disks::files_under;
-use crate::compare::machine;
-use crate::compare::round::read_json;
-use crate::error::{LabError, Result};
-use crate::process::describe;
-use crate::tool::output_of;
 
 pub const PROGRAMS: [&str; 4] = ["redoubt-node", "redoubt-sentinel", "redoubt-vip-hook", "redoubtctl"];
 const STEP_LIMIT: Duration = Duration::from_secs(30 * 60);

@@ -6,8 +6,9 @@
 use std::ops::Range;
 use std::path::Path;
 
+use redoubt_harness::error::{LabError, Result};
+
 use super::read;
-use crate::error::{LabError, Result};
 
 pub const PAGE: &str = "docs/figures/figures.md.in";
 pub const README: &str = "docs/figures/README.md.in";

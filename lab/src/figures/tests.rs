@@ -3,15 +3,15 @@
 use std::fs;
 use std::time::Duration;
 
+use redoubt_harness::compare::results::{Comparison, Mode, Round, Series};
+use redoubt_harness::compare::scenario::{INIT_DOWN_AFTER_MS, Scenario};
+use redoubt_harness::json::write_json;
+use redoubt_harness::tool::output_of;
+use redoubt_harness::wait;
 use serde_json::json;
 
 use super::*;
 use crate::bench::speed::rows::ROWS;
-use crate::bench::write_json;
-use crate::compare::results::{Comparison, Mode, Round, Series};
-use crate::compare::scenario::{INIT_DOWN_AFTER_MS, Scenario};
-use crate::tool::output_of;
-use crate::wait;
 
 const STUB: &str = r#"#!/bin/sh
 [ "$1" = --version ] && exec echo 'redoubt-node 9.9.9 (speaks Redis 7) (commit abc)'

@@ -3,13 +3,13 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
+use redoubt_harness::compare::results::{Comparison, Mode, Round, ScenarioText, Series, late_warning};
+use redoubt_harness::statistics::median;
+use redoubt_harness::statistics::percentile;
 use serde::Serialize;
 
 use super::metrics::{self, Metric, PHASES};
 use super::verdict;
-use crate::bench::median;
-use crate::bench::percentile;
-use crate::compare::results::{Comparison, Mode, Round, ScenarioText, Series, late_warning};
 
 const PERCENTILES: [f64; 12] = [50.0, 70.0, 80.0, 90.0, 95.0, 98.0, 99.0, 99.5, 99.8, 99.9, 99.97, 99.99];
 /// The number of colours that `page.css` has for systems.

@@ -1,7 +1,7 @@
 //! The metrics of a report: each figure's name, its unit, and how it is read from one round.
 
-use crate::bench::{median, percentile};
-use crate::compare::results::{Op, Outcome, Round};
+use redoubt_harness::compare::results::{Op, Outcome, Round};
+use redoubt_harness::statistics::{median, percentile};
 
 /// A metric: one kind of figure in the report.
 pub struct Metric {

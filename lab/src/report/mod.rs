@@ -16,10 +16,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use figures::Report;
-
-use crate::bench::write_json;
-use crate::compare::results::Comparison;
-use crate::error::{LabError, Result};
+use redoubt_harness::compare::results::Comparison;
+use redoubt_harness::error::{LabError, Result};
+use redoubt_harness::json::write_json;
 
 const RESULTS: &str = "results.json";
 

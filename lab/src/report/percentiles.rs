@@ -1,10 +1,10 @@
 //! The plot of latency by percentile, with all deployments in it. Each further nine takes the same width.
 
 use maud::{Markup, html};
+use redoubt_harness::compare::results::Mode;
 
 use super::figures::{Column, Spread};
 use super::scale::{CANVAS, LatencyScale, axis, canvas};
-use crate::compare::results::Mode;
 
 pub fn render(series: &[Column<'_>]) -> Markup {
     let all = || series.iter().flat_map(|column| &column.latency_ms_by_percentile);

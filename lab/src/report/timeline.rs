@@ -6,11 +6,11 @@
 use std::collections::BTreeSet;
 
 use maud::{Markup, html};
+use redoubt_harness::compare::results::{Outcome, Point};
 
 use super::figures::{Column, Shown, clipped, counted, number};
 use super::metrics::PHASES;
 use super::scale::{CANVAS, LatencyScale, axis, canvas, percent};
-use crate::compare::results::{Outcome, Point};
 
 /// The maximum number of dots of all timelines together; each takes 12 bytes.
 const DOTS: usize = 40_000;

@@ -141,8 +141,8 @@ fn outage(column: &Column<'_>) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::compare::results::Mode::{Cluster, Sentinel};
-    use crate::compare::results::{Mode, Round, Series};
+    use redoubt_harness::compare::results::Mode::{Cluster, Sentinel};
+    use redoubt_harness::compare::results::{Mode, Round, Series};
 
     /// A series with these outages, whose first round lost `lost` writes.
     fn series(mode: Mode, target_sync_replicas: usize, outages: &[u32], lost: usize) -> Series {

@@ -281,8 +281,8 @@ async fn slots_that_move_are_shown_in_both_ways_of_moving() {
 #[tokio::test]
 async fn the_deployment_of_make_up_has_a_console_and_heals_after_the_kill_that_it_suggests() {
     let scratch = scratch();
-    let mut up = Command::new(built("redoubt-lab").unwrap());
-    up.args("up --init --console --archive --restart-after-ms 100".split(' ')).env_remove("CARGO");
+    let mut up = Command::new(built("redoubt-demo").unwrap());
+    up.args("up --init --console --archive --restart-after-ms 100".split(' '));
     up.env("REDOUBTCTL_PROBE_TIMEOUT", "5s");
     let console = Console::started_by(up.env("TMPDIR", scratch.path()).env("REDISCLI_AUTH", "another")).await;
     console.shows("", &["All is well", "In-sync replica", "Spare", "The archive reaches to"]).await;

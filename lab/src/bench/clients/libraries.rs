@@ -3,10 +3,11 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use redoubt_harness::binaries::find_in_path;
+use redoubt_harness::error::{LabError, Result};
+use redoubt_harness::process::Process;
+
 use super::redis_rs;
-use crate::binaries::find_in_path;
-use crate::error::{LabError, Result};
-use crate::process::Process;
 
 /// A client library.
 #[derive(Debug)]
@@ -167,7 +168,9 @@ pub(super) fn link_node_modules(dir: &Path) -> Result<()> {
 fn prepared(name: &str, variable: &str) -> Option<PathBuf> {
     match std::env::var_os(variable) {
         Some(named) => std::path::absolute(named).ok(),
-        None => Some(crate::binaries::own_dir().ok()?.with_file_name(name)).filter(|path| path.exists()),
+        None => {
+            Some(redoubt_harness::binaries::own_dir().ok()?.with_file_name(name)).filter(|path| path.exists())
+        }
     }
 }
 

@@ -25,16 +25,16 @@ use std::time::Duration;
 pub use account::Noticed;
 use futures_util::{StreamExt, stream};
 use libraries::{Driver, Library};
+use redoubt_harness::compare::System;
+use redoubt_harness::compare::scenario::Scenario;
+use redoubt_harness::error::{LabError, Result};
+use redoubt_harness::failover::Fault;
+use redoubt_harness::scratch::Scratch;
+use redoubt_harness::statistics::median;
+use redoubt_harness::{cluster, deployment};
 use serde::{Deserialize, Serialize};
 
-use super::median;
 use super::table::Table;
-use crate::compare::System;
-use crate::compare::scenario::Scenario;
-use crate::error::{LabError, Result};
-use crate::failover::Fault;
-use crate::scratch::Scratch;
-use crate::{cluster, deployment};
 
 /// The options of `bench clients`.
 #[derive(Debug)]
@@ -314,5 +314,33 @@ mod tests {
         };
         assert_eq!(cell([Some(1_000.0), None, Some(2_000.0)]), "2.0 (1.0 to >10)");
         assert_eq!(cell([None; 3]), ">10");
+    }
+
+    #[test]
+    fn the_summary_has_a_column_for_each_measured_fault_and_marks_who_cannot_log_in() {
+        let mut all = Vec::new();
+        for (mode, fault) in [("cluster", Fault::Sigkill), ("vip", Fault::Cut)] {
+            for (library, settings) in ["redis-py", "redis-rs"]
+                .into_iter()
+                .flat_map(|it| Settings::BOTH.map(|settings| (it, settings)))
+            {
+                all.push(LibraryRounds {
+                    mode: mode.into(),
+                    library: library.into(),
+                    version: "1".into(),
+                    fault: fault.name().into(),
+                    settings: settings.name().into(),
+                    logged_in: library == "redis-py",
+                    patience_s: 15,
+                    rounds: vec![Noticed { outage_ms: Some(500.0), errors: 0, lost: 0, doubled: 0 }],
+                });
+            }
+        }
+        let table = summary(&all).markdown();
+        assert!(
+            table.starts_with("| library | virtual IP, host cut off | cluster, master killed |\n"),
+            "{table}"
+        );
+        assert_eq!((table.matches(" / ").count(), table.matches('†').count()), (3, 1), "{table}");
     }
 }

@@ -4,25 +4,26 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use redoubt_harness::client::Role;
+use redoubt_harness::cluster::{Cluster, LIMIT, key_in};
+use redoubt_harness::compare::init::OUTPUT;
+use redoubt_harness::compare::round::Order;
+use redoubt_harness::compare::runner;
+use redoubt_harness::compare::stage::Stage;
+use redoubt_harness::deployment::Deployment;
+use redoubt_harness::error::{LabError, Result};
+use redoubt_harness::failover::Fault;
+use redoubt_harness::json::read_json;
+use redoubt_harness::json::write_json;
+use redoubt_harness::process::{Process, describe};
+use redoubt_harness::scratch::Scratch;
+use redoubt_harness::server::Server;
+use redoubt_harness::wait;
 use serde::{Deserialize, Serialize};
 
 use super::account::{Account, Noticed, now_s};
 use super::libraries::{Driver, complaint, link_node_modules};
 use super::{Options, Settings, Setup};
-use crate::bench::write_json;
-use crate::client::Role;
-use crate::cluster::{Cluster, LIMIT, key_in};
-use crate::compare::init::OUTPUT;
-use crate::compare::round::{Order, read_json};
-use crate::compare::runner;
-use crate::compare::stage::Stage;
-use crate::deployment::Deployment;
-use crate::error::{LabError, Result};
-use crate::failover::Fault;
-use crate::process::{Process, describe};
-use crate::scratch::Scratch;
-use crate::server::Server;
-use crate::wait;
 
 /// The interval between reads of the drivers' output. Drivers record their own times, so it affects no figure.
 const READ_INTERVAL: Duration = Duration::from_millis(200);

@@ -3,17 +3,18 @@
 
 use std::time::{Duration, Instant};
 
+use redoubt_harness::client::{self, LONG_TIMEOUT};
+use redoubt_harness::error::{LabError, Result};
+use redoubt_harness::loadgen::aside;
+use redoubt_harness::loadgen::{self, Request};
+use redoubt_harness::peers::Contestant;
+use redoubt_harness::scratch::Scratch;
+use redoubt_harness::server::{Server, ServerSpec};
 use serde::Serialize;
 
 use super::memory;
-use crate::bench::Contestant;
-use crate::bench::loadgen::{self, Request};
-use crate::bench::speed::{PLAIN_OPTIONS, aside};
+use crate::bench::speed::PLAIN_OPTIONS;
 use crate::bench::table::{Table, figure};
-use crate::client::{self, LONG_TIMEOUT};
-use crate::error::{LabError, Result};
-use crate::scratch::Scratch;
-use crate::server::{Server, ServerSpec};
 
 /// Ten keys that come together, and so are neighbours in memory, and the nine of them that go.
 const FILL: &str = "MSET 0:# $ 1:# $ 2:# $ 3:# $ 4:# $ 5:# $ 6:# $ 7:# $ 8:# $ 9:# $";

@@ -7,11 +7,11 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use nix::sys::epoll::{Epoll, EpollCreateFlags, EpollEvent, EpollFlags};
+use redoubt_harness::error::{LabError, Result};
+use redoubt_harness::loadgen::{Batch, ReplyScanner, Request, at, count_replies, open};
 use redoubt_net::blocking::Stream;
 
 use super::rows::{CHANNEL, QUEUE};
-use crate::bench::loadgen::{Batch, ReplyScanner, Request, at, count_replies, open};
-use crate::error::{LabError, Result};
 
 /// The time that the server has for its last messages, once all requests are answered.
 const LAST_MESSAGES: Duration = Duration::from_secs(10);

@@ -7,17 +7,21 @@ use std::net::SocketAddr;
 use std::sync::OnceLock;
 use std::time::Duration;
 
+use redoubt_harness::error::{LabError, Result};
+use redoubt_harness::launcher::pin_to;
+use redoubt_harness::loadgen::aside;
+use redoubt_harness::loadgen::{self, Generator, Observed, Request, Workload};
+use redoubt_harness::peers::Contestant;
+use redoubt_harness::procfs;
+use redoubt_harness::scratch::Scratch;
+use redoubt_harness::server::Server;
+use redoubt_harness::statistics::median;
+use redoubt_harness::tls::{self, Tls};
+
 use super::audience::Audience;
 use super::rows::{Company, DIRECTIVES, Row};
-use super::{FLOOR, Options, Sample, aside, start, two_cores};
-use crate::bench::loadgen::{self, Generator, Observed, Request, Workload};
+use super::{FLOOR, Options, Sample, start, two_cores};
 use crate::bench::table::{Table, figure};
-use crate::bench::{Contestant, median, procfs};
-use crate::error::{LabError, Result};
-use crate::launcher::pin_to;
-use crate::scratch::Scratch;
-use crate::server::Server;
-use crate::tls::{self, Tls};
 
 /// The time that a replica has to connect, and to apply a round's writes.
 const REPLICA_LIMIT: Duration = Duration::from_secs(60);

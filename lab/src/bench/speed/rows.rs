@@ -1,6 +1,6 @@
 //! The rows of everyday work: what applications commonly ask of a server, each with its data and its other clients.
 //!
-//! Every row has many keys and `maxmemory` set. Lines are those of a [`Request`](crate::bench::loadgen::Request).
+//! Every row has many keys and `maxmemory` set. Lines are those of a [`Request`](redoubt_harness::loadgen::Request).
 
 /// One kind of everyday work.
 #[derive(Debug, PartialEq, Eq)]

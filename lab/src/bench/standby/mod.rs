@@ -6,17 +6,17 @@ mod trials;
 
 use std::time::Duration;
 
+use redoubt_harness::compare::System;
+use redoubt_harness::compare::round::Order;
+use redoubt_harness::compare::scenario::{Line, Scenario};
+use redoubt_harness::error::Result;
+use redoubt_harness::statistics::median;
 use serde::Serialize;
 
 use self::trials::{Figure, Trial};
 pub use self::trials::{VERB, serve};
 use super::child::Deployed;
-use super::median;
 use super::table::{Table, figure};
-use crate::compare::System;
-use crate::compare::round::Order;
-use crate::compare::scenario::{Line, Scenario};
-use crate::error::Result;
 
 /// The trials of the deployment without a standby. It gets the first before each trial of the line, and the second before a failover.
 const WITHOUT: [(&str, Trial); 2] =

@@ -3,20 +3,20 @@
 use std::ops::Range;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
+use redoubt_harness::compare::disks::empty_volume_except;
+use redoubt_harness::compare::filling::LIMIT;
+use redoubt_harness::compare::round::Order;
+use redoubt_harness::compare::scenario::SITES;
+use redoubt_harness::error::{LabError, Result};
+use redoubt_harness::history::{History, Outcome, gaps, ms};
+use redoubt_harness::scratch::Scratch;
+use redoubt_harness::statistics::percentile;
+use redoubt_harness::traffic::Traffic;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use crate::bench::child::receive;
 use crate::bench::insync::Loaded;
-use crate::bench::percentile;
-use crate::compare::disks::empty_volume_except;
-use crate::compare::filling::LIMIT;
-use crate::compare::round::Order;
-use crate::compare::scenario::SITES;
-use crate::error::{LabError, Result};
-use crate::history::{History, Outcome, gaps, ms};
-use crate::scratch::Scratch;
-use crate::traffic::Traffic;
 
 /// The hidden subcommand that runs one of the deployments.
 pub const VERB: &str = "run-standby";
@@ -256,7 +256,7 @@ fn lost_at_the_end(history: &History, fault_us: u64, is_takeover: bool) -> Resul
     let kept = history.kept();
     let writes = history.requests.iter().filter(|request| request.is_acknowledged());
     let (stayed, lost): (Vec<_>, Vec<_>) = writes.partition(|write| kept.contains(&(write.key, write.value)));
-    let is_hole = |write: &&&crate::history::Request| {
+    let is_hole = |write: &&&redoubt_harness::history::Request| {
         !is_takeover || stayed.iter().any(|later| later.node == write.node && later.sent_us > write.done_us)
     };
     match lost.iter().find(is_hole) {

@@ -13,16 +13,16 @@ use std::time::{Duration, Instant, SystemTime};
 use bucket::Bucket;
 pub use objects::Past;
 use objects::{KEYS, Objects, SECRET, TAGS};
+use redoubt_harness::compare::System;
+use redoubt_harness::compare::scenario::Scenario;
+use redoubt_harness::error::{LabError, Result};
+use redoubt_harness::procfs::peak_resident_bytes;
+use redoubt_harness::statistics::median;
 use serde::{Deserialize, Serialize};
 use tokio::net::TcpListener;
 
 use super::insync::Loaded;
-use super::median;
-use super::procfs::peak_resident_bytes;
 use super::table::{Table, figure};
-use crate::compare::System;
-use crate::compare::scenario::Scenario;
-use crate::error::{LabError, Result};
 use crate::report::figures::number;
 
 /// The archive ends this long ago, so that `archive log` waits for no further writes.
