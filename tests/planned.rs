@@ -14,16 +14,16 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use nix::sys::signal::Signal;
-use redoubt_lab::binaries::Binaries;
-use redoubt_lab::cluster::reshard::Way;
-use redoubt_lab::cluster::{self, Cluster};
-use redoubt_lab::deployment::{self, Deployment, MASTER_NAME};
-use redoubt_lab::netns::isolated;
-use redoubt_lab::scratch::Scratch;
-use redoubt_lab::server::{Server, ServerSpec};
-use redoubt_lab::vip::site::{NODE_PORT, SENTINEL_PORT, VIP};
-use redoubt_lab::vip::{self, Site};
-use redoubt_lab::wait;
+use redoubt_harness::binaries::Binaries;
+use redoubt_harness::cluster::reshard::Way;
+use redoubt_harness::cluster::{self, Cluster};
+use redoubt_harness::deployment::{self, Deployment, MASTER_NAME};
+use redoubt_harness::netns::isolated;
+use redoubt_harness::scratch::Scratch;
+use redoubt_harness::server::{Server, ServerSpec};
+use redoubt_harness::vip::site::{NODE_PORT, SENTINEL_PORT, VIP};
+use redoubt_harness::vip::{self, Site};
+use redoubt_harness::wait;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
 use tokio::process::{Child, ChildStdout, Command};
 

@@ -3,11 +3,11 @@
 //! `redoubt-lab sim` runs more of them, and replays one by its seed.
 
 use redoubt_insync::Mistake;
-use redoubt_lab::sim::campaign::{Campaign, Summary, run_campaign};
-use redoubt_lab::sim::checks::Rule;
-use redoubt_lab::sim::plan::{Flaw, Plan, Scenario, SentinelMistake};
-use redoubt_lab::sim::run::{Trace, run};
 use redoubt_planted::Planted;
+use redoubt_sim::campaign::{Campaign, Summary, run_campaign};
+use redoubt_sim::checks::Rule;
+use redoubt_sim::plan::{Flaw, Plan, Scenario, SentinelMistake};
+use redoubt_sim::run::{Trace, run};
 use redoubt_simkit::seeds::short_or_long;
 
 /// The number of runs of one test: by default, and with `REDOUBT_LONG=1`.
@@ -150,7 +150,7 @@ fn a_seed_replays_exactly() {
         plan.rounds = short_or_long(plan.rounds.div_ceil(7), plan.rounds);
         let replay = || run(plan.clone(), scenario, Trace::default());
         let (once, again) = (replay(), replay());
-        let told = |o: &redoubt_lab::sim::run::Outcome| (o.failovers, o.virtual_ms, o.agreed_in_ms);
+        let told = |o: &redoubt_sim::run::Outcome| (o.failovers, o.virtual_ms, o.agreed_in_ms);
         assert_eq!(told(&once), told(&again), "{scenario:?}");
     }
 }

@@ -4,7 +4,7 @@
 
 use std::process::Stdio;
 
-use redoubt_lab::scratch::Scratch;
+use redoubt_harness::scratch::Scratch;
 use tokio::process::Command;
 use tokio::signal::unix::{SignalKind, signal};
 

@@ -6,9 +6,9 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::os::unix::fs::PermissionsExt;
 use std::time::{Duration, Instant};
 
-use redoubt_lab::netns::{Net, Prober};
-use redoubt_lab::scratch::Scratch;
-use redoubt_lab::wait;
+use redoubt_harness::netns::{Net, Prober};
+use redoubt_harness::scratch::Scratch;
+use redoubt_harness::wait;
 
 use super::machine::{Booted, LIMIT, as_root, make_install};
 

@@ -3,10 +3,10 @@
 use std::fs;
 use std::process::Command;
 
-use redoubt_lab::binaries::Binaries;
-use redoubt_lab::netns::Net;
-use redoubt_lab::scratch::Scratch;
-use redoubt_lab::server::ServerSpec;
+use redoubt_harness::binaries::Binaries;
+use redoubt_harness::netns::Net;
+use redoubt_harness::scratch::Scratch;
+use redoubt_harness::server::ServerSpec;
 
 use super::machine::{Booted, as_root, programs, sources};
 use super::terminal::{Terminal, section};

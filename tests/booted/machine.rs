@@ -8,12 +8,12 @@ use std::time::Duration;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::{Pid, geteuid};
 use redis::FromRedisValue;
-use redoubt_lab::netns::{Host, isolated_as_root};
-use redoubt_lab::{client, wait};
+use redoubt_harness::netns::{Host, isolated_as_root};
+use redoubt_harness::{client, wait};
 
 pub const LIMIT: Duration = Duration::from_secs(60);
 
-/// Runs a test's body where it may make a [`Net`](redoubt_lab::netns::Net) and boot machines into it.
+/// Runs a test's body where it may make a [`Net`](redoubt_harness::netns::Net) and boot machines into it.
 pub fn as_root(test: &str, body: impl AsyncFnOnce()) {
     assert!(geteuid().is_root(), "only root can boot a systemd");
     isolated_as_root(test, || {
@@ -28,7 +28,7 @@ pub fn sources() -> &'static Path {
 
 /// The folder of the programs of this build: `target/<profile>`.
 pub fn programs() -> PathBuf {
-    redoubt_lab::binaries::own_dir().unwrap()
+    redoubt_harness::binaries::own_dir().unwrap()
 }
 
 /// Runs `make install` into the folder `root`.

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use redoubt_lab::scratch::Scratch;
+use redoubt_harness::scratch::Scratch;
 
 use super::machine::{programs, sources};
 use super::terminal::{commands, section};

@@ -4,8 +4,8 @@
 use std::fs;
 
 use futures_util::future::join_all;
-use redoubt_lab::netns::Host;
-use redoubt_lab::wait;
+use redoubt_harness::netns::Host;
+use redoubt_harness::wait;
 use redoubt_manual::check_output;
 
 use super::machine::{LIMIT, as_root, sources};

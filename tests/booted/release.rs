@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::process::Command;
 
-use redoubt_lab::scratch::Scratch;
+use redoubt_harness::scratch::Scratch;
 
 use super::load::Load;
 use super::machine::{as_root, programs, sources};

@@ -4,9 +4,9 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
-use redoubt_lab::netns::Net;
-use redoubt_lab::scratch::Scratch;
-use redoubt_lab::wait;
+use redoubt_harness::netns::Net;
+use redoubt_harness::scratch::Scratch;
+use redoubt_harness::wait;
 
 use super::machine::{Booted, LIMIT, as_root, make_install};
 

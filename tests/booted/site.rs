@@ -8,8 +8,8 @@ use std::fs;
 use std::process::Command;
 
 use futures_util::future::try_join_all;
-use redoubt_lab::netns::{Host, Net};
-use redoubt_lab::scratch::Scratch;
+use redoubt_harness::netns::{Host, Net};
+use redoubt_harness::scratch::Scratch;
 
 use super::machine::{Booted, programs, sources};
 use super::packages::make_deb;

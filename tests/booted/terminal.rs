@@ -5,7 +5,7 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdin, Stdio};
 
-use redoubt_lab::wait;
+use redoubt_harness::wait;
 
 use super::machine::{Booted, LIMIT, sources};
 

@@ -7,7 +7,7 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
-use redoubt_lab::scratch::Scratch;
+use redoubt_harness::scratch::Scratch;
 
 use crate::machine::programs;
 

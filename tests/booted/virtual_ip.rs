@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use redoubt_lab::wait;
+use redoubt_harness::wait;
 
 use super::load::{Load, ask, connect};
 use super::machine::{LIMIT, as_root};

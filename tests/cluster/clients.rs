@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use redis::AsyncCommands;
 use redis::cluster::ClusterClient;
-use redoubt_lab::cluster::reshard::Way;
-use redoubt_lab::cluster::{Cluster, LIMIT};
-use redoubt_lab::server::Server;
-use redoubt_lab::wait;
+use redoubt_harness::cluster::reshard::Way;
+use redoubt_harness::cluster::{Cluster, LIMIT};
+use redoubt_harness::server::Server;
+use redoubt_harness::wait;
 use tokio::sync::watch;
 
 use crate::writers::{Outcome, Script, Task, Writer};

@@ -1,8 +1,8 @@
 //! A cluster that comes back with new addresses, a master that comes back with old files, and the choice among replicas.
 
-use redoubt_lab::cluster::{Cluster, LIMIT, Shape};
-use redoubt_lab::server::Server;
-use redoubt_lab::wait;
+use redoubt_harness::cluster::{Cluster, LIMIT, Shape};
+use redoubt_harness::server::Server;
+use redoubt_harness::wait;
 
 use crate::typing::{calm, count_up, tell};
 

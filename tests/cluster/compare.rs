@@ -4,10 +4,10 @@ use std::process::Stdio;
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use redoubt_lab::cluster::LIMIT;
-use redoubt_lab::compare::results::Comparison;
-use redoubt_lab::scratch::Scratch;
-use redoubt_lab::wait;
+use redoubt_harness::cluster::LIMIT;
+use redoubt_harness::compare::results::Comparison;
+use redoubt_harness::scratch::Scratch;
+use redoubt_harness::wait;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 

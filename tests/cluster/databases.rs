@@ -1,8 +1,8 @@
 //! A cluster with `cluster-databases`: no key of any database stays behind when slots move.
 
-use redoubt_lab::cluster::{Cluster, LIMIT, Shape, key_in};
-use redoubt_lab::server::Server;
-use redoubt_lab::{client, wait};
+use redoubt_harness::cluster::{Cluster, LIMIT, Shape, key_in};
+use redoubt_harness::server::Server;
+use redoubt_harness::{client, wait};
 
 use crate::typing::Tool::Verbs;
 use crate::typing::{calm, tell};
@@ -125,8 +125,8 @@ async fn no_slot_moves_to_a_node_that_lacks_one_of_its_databases() {
 
 #[tokio::test]
 async fn with_peers_all_databases_of_valkey_reach_a_node_and_come_back() {
-    let mut peers = redoubt_lab::bench::peers::installed().into_iter();
-    let valkey = peers.find(|peer| peer.name == "valkey-9.1").expect(redoubt_lab::bench::peers::HINT).program;
+    let mut peers = redoubt_harness::peers::installed().into_iter();
+    let valkey = peers.find(|peer| peer.name == "valkey-9.1").expect(redoubt_harness::peers::HINT).program;
     let shards = vec![
         vec![valkey.clone(), crate::node()],
         vec![valkey.clone(), crate::node()],

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use redoubt_lab::cluster::failover::{Plan, round};
-use redoubt_lab::cluster::{Cluster, LIMIT, Shape, key_in};
-use redoubt_lab::failover::Fault;
-use redoubt_lab::traffic::Profile;
+use redoubt_harness::cluster::failover::{Plan, round};
+use redoubt_harness::cluster::{Cluster, LIMIT, Shape, key_in};
+use redoubt_harness::failover::Fault;
+use redoubt_harness::traffic::Profile;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 
@@ -64,7 +64,7 @@ async fn a_switchover_sends_a_blocked_client_to_the_new_master() {
         let clients = cluster.nodes[0].info("clients").await.unwrap();
         (clients["blocked_clients"] == "1").then_some(()).ok_or("not yet")
     };
-    redoubt_lab::wait::until("the client is blocked", LIMIT, is_blocked).await.unwrap();
+    redoubt_harness::wait::until("the client is blocked", LIMIT, is_blocked).await.unwrap();
     cluster.hand_over(0, 1).await.unwrap();
     assert_eq!(reply().await, format!("-MOVED 0 {}", cluster.nodes[1].addr()));
     requests.write_all(b"PING\r\n").await.unwrap();

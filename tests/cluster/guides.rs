@@ -2,7 +2,7 @@
 //!
 //! redis-cli waits for a disk at each slot, so it moves 60 here. Under `tests/run --long` it moves the guides' 3,000.
 
-use redoubt_lab::cluster::{Cluster, LIMIT, Shape, Topology};
+use redoubt_harness::cluster::{Cluster, LIMIT, Shape, Topology};
 
 use crate::typing::Tool::{self, Plain};
 use crate::typing::{calm, count_up, logs, slot_counts};

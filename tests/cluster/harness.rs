@@ -1,6 +1,6 @@
 //! The lab's own cluster, on which the other modules rely.
 
-use redoubt_lab::cluster::key_in;
+use redoubt_harness::cluster::key_in;
 
 #[tokio::test]
 async fn a_cluster_forms_fails_over_and_settles_again() {

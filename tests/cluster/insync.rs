@@ -6,13 +6,13 @@ mod healing;
 use std::collections::HashMap;
 use std::time::Duration;
 
-use redoubt_lab::bench::peers;
-use redoubt_lab::cluster::failover::{Plan, round};
-use redoubt_lab::cluster::{Cluster, LIMIT, Shape, key_in};
-use redoubt_lab::failover::Fault;
-use redoubt_lab::server::Server;
-use redoubt_lab::traffic::Profile;
-use redoubt_lab::wait;
+use redoubt_harness::cluster::failover::{Plan, round};
+use redoubt_harness::cluster::{Cluster, LIMIT, Shape, key_in};
+use redoubt_harness::failover::Fault;
+use redoubt_harness::peers;
+use redoubt_harness::server::Server;
+use redoubt_harness::traffic::Profile;
+use redoubt_harness::wait;
 
 const ON: &str = "target-sync-replicas 1";
 

@@ -2,15 +2,15 @@
 
 use std::process::{Command, Stdio};
 
-use redoubt_lab::client::{self, LONG_TIMEOUT};
-use redoubt_lab::cluster::LIMIT;
-use redoubt_lab::scratch::Scratch;
-use redoubt_lab::wait;
+use redoubt_harness::client::{self, LONG_TIMEOUT};
+use redoubt_harness::cluster::LIMIT;
+use redoubt_harness::scratch::Scratch;
+use redoubt_harness::wait;
 use serde_json::Value;
 use tokio::io::{AsyncBufReadExt, BufReader};
 
 pub fn lab(scratch: &Scratch, line: &str) -> Command {
-    let mut command = Command::new(redoubt_lab::binaries::built("redoubt-lab").unwrap());
+    let mut command = Command::new(redoubt_harness::binaries::built("redoubt-lab").unwrap());
     // Unset CARGO, since under cargo the lab would build the servers first.
     command
         .args(line.split(' '))

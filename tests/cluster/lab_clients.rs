@@ -47,8 +47,7 @@ fn with_netns_with_python_and_with_node_js_libraries_leave_a_host_that_is_cut_of
     let scratch = crate::scratch();
     scratch.subdir("run").unwrap();
     let line = "bench clients --init --library redis-py,ioredis,node-redis --fault cut --vip --keys 100 --rounds 1 --jobs 3";
-    let all: Vec<Value> =
-        results(&scratch, &format!("{line} --patience-s 20 --json run/results.json"));
+    let all: Vec<Value> = results(&scratch, &format!("{line} --patience-s 20 --json run/results.json"));
     assert_eq!(all.len(), 3 * 3 * 2, "{all:?}");
     all.iter().for_each(loses_nothing_and_resumes_as_recommended);
     assert!(all.iter().any(|series| series["mode"] == "vip" && series["fault"] == "cut"), "{all:?}");

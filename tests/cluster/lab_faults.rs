@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use redoubt_lab::compare::results::{Comparison, FaultRegion, Op, Outcome, Round};
-use redoubt_lab::scratch::Scratch;
+use redoubt_harness::compare::results::{Comparison, FaultRegion, Op, Outcome, Round};
+use redoubt_harness::scratch::Scratch;
 
 use crate::compare::{read, results, with_scenario};
 

@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::process::Command;
 
-use redoubt_lab::bench::peers;
-use redoubt_lab::binaries::built;
-use redoubt_lab::cluster::LIMIT;
-use redoubt_lab::compare::results::Comparison;
-use redoubt_lab::wait;
+use redoubt_harness::binaries::built;
+use redoubt_harness::cluster::LIMIT;
+use redoubt_harness::compare::results::Comparison;
+use redoubt_harness::peers;
+use redoubt_harness::wait;
 use serde_json::Value;
 
 use crate::compare::{results, with_scenario};
@@ -102,7 +102,7 @@ fn with_netns_the_outage_at_a_virtual_address_is_measured_with_its_holders() {
 fn with_redis_server_throughput_is_measured_beside_a_peer_with_the_same_files() {
     let scratch = crate::scratch();
     scratch.subdir("run").unwrap();
-    let peer = redoubt_lab::binaries::Binaries::redis().unwrap().node;
+    let peer = redoubt_harness::binaries::Binaries::redis().unwrap().node;
     let line = "bench throughput --clients 4 --keys 100 --rounds 1 --duration-ms 50 --json run/results.json";
     let samples: Vec<Value> = results(&scratch, &format!("{line} --also redis={}", peer.display()));
     let measured = samples.iter().filter(|sample| sample["per_second"].as_f64() > Some(0.0));

@@ -5,10 +5,10 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
-use redoubt_lab::binaries::find_in_path;
-use redoubt_lab::compare::results::*;
-use redoubt_lab::process::Process;
-use redoubt_lab::scratch::Scratch;
+use redoubt_harness::binaries::find_in_path;
+use redoubt_harness::compare::results::*;
+use redoubt_harness::process::Process;
+use redoubt_harness::scratch::Scratch;
 use serde_json::{Value, json};
 
 use crate::lab::{ends, lab};

@@ -1,7 +1,7 @@
 //! Size in the lab: datasets, distant hosts and slow disks take effect. Failovers under load cost no full synchronisation.
 
-use redoubt_lab::bench::median;
-use redoubt_lab::compare::results::{Op, Outcome, Round};
+use redoubt_harness::compare::results::{Op, Outcome, Round};
+use redoubt_harness::statistics::median;
 use serde_json::Value;
 
 use crate::compare::{read, results};
@@ -50,7 +50,7 @@ fn a_dataset_reaches_all_shards_and_slow_disks_delay_each_sync() {
 fn with_redis_server_the_work_that_grows_with_the_data_is_measured_beside_a_peer() {
     let scratch = crate::scratch();
     scratch.subdir("run").unwrap();
-    let peer = redoubt_lab::binaries::Binaries::redis().unwrap().node;
+    let peer = redoubt_harness::binaries::Binaries::redis().unwrap().node;
     let line = "bench size --keys 2000 --rate 200 --rounds 1 --json run/results.json";
     let samples: Vec<Value> = results(&scratch, &format!("{line} --also redis={}", peer.display()));
     assert_eq!(samples.len(), 12);
@@ -76,7 +76,7 @@ fn all_masters_of_a_cluster_with_several_shards_on_each_host_fail_over() {
 fn with_redis_server_the_costs_of_a_clusters_nodes_are_measured_beside_a_peer() {
     let scratch = crate::scratch();
     scratch.subdir("run").unwrap();
-    let peer = redoubt_lab::binaries::Binaries::redis().unwrap().node;
+    let peer = redoubt_harness::binaries::Binaries::redis().unwrap().node;
     let line = "bench scale --shards 3 --duration-ms 2000 --rounds 1 --json run/results.json";
     let samples: [Value; 14] = results(&scratch, &format!("{line} --also redis={}", peer.display()));
     assert!(samples.iter().all(|sample| sample["value"].as_f64() > Some(0.0)), "{samples:?}");
@@ -86,7 +86,7 @@ fn with_redis_server_the_costs_of_a_clusters_nodes_are_measured_beside_a_peer() 
 fn with_redis_server_the_failovers_of_several_groups_are_measured_beside_a_peer() {
     let scratch = crate::scratch();
     scratch.subdir("run").unwrap();
-    let peer = redoubt_lab::binaries::Binaries::redis().unwrap().node;
+    let peer = redoubt_harness::binaries::Binaries::redis().unwrap().node;
     let line = "bench groups --groups 2 --sync-ms 1 --duration-ms 2000 --rounds 1 --json run/results.json";
     let samples: [Value; 18] = results(&scratch, &format!("{line} --also redis={}", peer.display()));
     assert!(samples.iter().all(|sample| sample["value"].as_f64() > Some(0.0)), "{samples:?}");

@@ -5,9 +5,9 @@ use std::process::Stdio;
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use redoubt_lab::cluster::LIMIT;
-use redoubt_lab::scratch::Scratch;
-use redoubt_lab::wait;
+use redoubt_harness::cluster::LIMIT;
+use redoubt_harness::scratch::Scratch;
+use redoubt_harness::wait;
 use tokio::process::{Child, Command};
 
 use crate::lab::{ends, lab};

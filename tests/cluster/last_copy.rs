@@ -2,10 +2,10 @@
 
 use std::path::PathBuf;
 
-use redoubt_lab::binaries::Binaries;
-use redoubt_lab::cluster::{Cluster, LIMIT, Shape};
-use redoubt_lab::server::Server;
-use redoubt_lab::wait;
+use redoubt_harness::binaries::Binaries;
+use redoubt_harness::cluster::{Cluster, LIMIT, Shape};
+use redoubt_harness::server::Server;
+use redoubt_harness::wait;
 
 use crate::typing::{count_up, logs};
 

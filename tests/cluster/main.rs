@@ -40,9 +40,9 @@ mod verbs;
 
 use std::path::PathBuf;
 
-use redoubt_lab::binaries::Binaries;
-use redoubt_lab::cluster::{Cluster, Shape};
-use redoubt_lab::scratch::Scratch;
+use redoubt_harness::binaries::Binaries;
+use redoubt_harness::cluster::{Cluster, Shape};
+use redoubt_harness::scratch::Scratch;
 
 /// The node under test.
 fn node() -> PathBuf {

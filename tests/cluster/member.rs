@@ -1,8 +1,8 @@
 //! A node as a member of a cluster: where it sends clients, how it passes messages on, and what it keeps in `nodes.conf`.
 
-use redoubt_lab::cluster::{Cluster, LIMIT, Shape};
-use redoubt_lab::server::Server;
-use redoubt_lab::wait;
+use redoubt_harness::cluster::{Cluster, LIMIT, Shape};
+use redoubt_harness::server::Server;
+use redoubt_harness::wait;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 

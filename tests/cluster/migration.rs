@@ -10,11 +10,11 @@ use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
-use redoubt_lab::binaries::Binaries;
-use redoubt_lab::client::{self, LONG_TIMEOUT};
-use redoubt_lab::cluster::{Cluster, LIMIT, Shape};
-use redoubt_lab::server::Server;
-use redoubt_lab::wait;
+use redoubt_harness::binaries::Binaries;
+use redoubt_harness::client::{self, LONG_TIMEOUT};
+use redoubt_harness::cluster::{Cluster, LIMIT, Shape};
+use redoubt_harness::server::Server;
+use redoubt_harness::wait;
 
 use crate::typing::load_library;
 

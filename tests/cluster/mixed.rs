@@ -5,13 +5,13 @@
 
 mod with_peers {
     use futures_util::StreamExt;
-    use redoubt_lab::bench::peers;
-    use redoubt_lab::cluster::reshard::Way;
-    use redoubt_lab::cluster::{Cluster, LIMIT, Shape, key_in, slots_of};
-    use redoubt_lab::history::check;
-    use redoubt_lab::server::Server;
-    use redoubt_lab::traffic::{Profile, Traffic};
-    use redoubt_lab::wait;
+    use redoubt_harness::cluster::reshard::Way;
+    use redoubt_harness::cluster::{Cluster, LIMIT, Shape, key_in, slots_of};
+    use redoubt_harness::history::check;
+    use redoubt_harness::peers;
+    use redoubt_harness::server::Server;
+    use redoubt_harness::traffic::{Profile, Traffic};
+    use redoubt_harness::wait;
 
     const SHARDS: usize = 4;
     /// The indices of the masters that run Redis and Valkey.

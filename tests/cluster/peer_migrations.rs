@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use redoubt_lab::cluster::key_in;
+use redoubt_harness::cluster::key_in;
 use redoubt_wire::slots::key_slot;
 
 #[tokio::test]
@@ -49,10 +49,10 @@ async fn clusterscan_finds_the_keys_of_all_shards_and_flushslot_deletes_those_of
 }
 
 mod with_peers {
-    use redoubt_lab::bench::peers;
-    use redoubt_lab::cluster::{Cluster, LIMIT, Shape, key_in};
-    use redoubt_lab::server::Server;
-    use redoubt_lab::{client, wait};
+    use redoubt_harness::cluster::{Cluster, LIMIT, Shape, key_in};
+    use redoubt_harness::peers;
+    use redoubt_harness::server::Server;
+    use redoubt_harness::{client, wait};
 
     /// A cluster whose masters 0 and 1 run the peer's program, and whose replicas 2 and 3 run Redoubt.
     async fn behind(name: &str) -> Cluster {

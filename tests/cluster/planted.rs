@@ -9,10 +9,10 @@ use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use redoubt_lab::binaries::Binaries;
-use redoubt_lab::deployment::{Deployment, Shape};
-use redoubt_lab::history::{Anomaly, Findings, check};
-use redoubt_lab::traffic::{Group, Kind, Profile, Traffic};
+use redoubt_harness::binaries::Binaries;
+use redoubt_harness::deployment::{Deployment, Shape};
+use redoubt_harness::history::{Anomaly, Findings, check};
+use redoubt_harness::traffic::{Group, Kind, Profile, Traffic};
 use redoubt_wire::resp::request::{Limits, Parsed, RequestParser};
 
 const CLIENTS: usize = 4;

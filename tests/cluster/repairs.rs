@@ -4,10 +4,10 @@ use std::fs::File;
 use std::io::Write;
 use std::path::PathBuf;
 
-use redoubt_lab::binaries::Binaries;
-use redoubt_lab::client;
-use redoubt_lab::cluster::{Cluster, Shape};
-use redoubt_lab::server::Server;
+use redoubt_harness::binaries::Binaries;
+use redoubt_harness::client;
+use redoubt_harness::cluster::{Cluster, Shape};
+use redoubt_harness::server::Server;
 use serde_json::json;
 
 use crate::typing::Tool::{Plain, Verbs};

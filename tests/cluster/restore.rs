@@ -4,11 +4,11 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use redoubt_lab::binaries::{self, Binaries};
-use redoubt_lab::cluster::{Cluster, LIMIT, Shape};
-use redoubt_lab::deployment::{self, Deployment};
-use redoubt_lab::server::{Server, ServerSpec};
-use redoubt_lab::wait;
+use redoubt_harness::binaries::{self, Binaries};
+use redoubt_harness::cluster::{Cluster, LIMIT, Shape};
+use redoubt_harness::deployment::{self, Deployment};
+use redoubt_harness::server::{Server, ServerSpec};
+use redoubt_harness::wait;
 use tokio::process::Command;
 
 use crate::typing::{Said, calm, count_up, logs, tell};

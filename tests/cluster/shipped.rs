@@ -7,11 +7,11 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
-use redoubt_lab::client::Blocking;
-use redoubt_lab::netns::{Net, isolated};
-use redoubt_lab::process::Process;
-use redoubt_lab::scratch::Scratch;
-use redoubt_lab::{binaries, wait};
+use redoubt_harness::client::Blocking;
+use redoubt_harness::netns::{Net, isolated};
+use redoubt_harness::process::Process;
+use redoubt_harness::scratch::Scratch;
+use redoubt_harness::{binaries, wait};
 
 const LIMIT: Duration = Duration::from_secs(90);
 const NODE: &str = "redoubt-node";

@@ -4,13 +4,13 @@ use std::net::SocketAddr;
 use std::process::Command;
 use std::time::Duration;
 
-use redoubt_lab::cluster::failover::{Plan, round};
-use redoubt_lab::cluster::{Cluster, LIMIT, Shape, key_in};
-use redoubt_lab::compare::results::Comparison;
-use redoubt_lab::failover::Fault;
-use redoubt_lab::history::check;
-use redoubt_lab::traffic::{Profile, Traffic};
-use redoubt_lab::{binaries, tls};
+use redoubt_harness::cluster::failover::{Plan, round};
+use redoubt_harness::cluster::{Cluster, LIMIT, Shape, key_in};
+use redoubt_harness::compare::results::Comparison;
+use redoubt_harness::failover::Fault;
+use redoubt_harness::history::check;
+use redoubt_harness::traffic::{Profile, Traffic};
+use redoubt_harness::{binaries, tls};
 use serde_json::Value;
 
 use crate::lab::{ends, lab};

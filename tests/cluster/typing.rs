@@ -3,9 +3,9 @@
 use std::process::Stdio;
 use std::time::Duration;
 
-use redoubt_lab::cluster::{Cluster, LIMIT, Shape, Topology};
-use redoubt_lab::server::Server;
-use redoubt_lab::{binaries, client, wait};
+use redoubt_harness::cluster::{Cluster, LIMIT, Shape, Topology};
+use redoubt_harness::server::Server;
+use redoubt_harness::{binaries, client, wait};
 use redoubt_wire::slots::key_slot;
 use tokio::io::AsyncWriteExt;
 use tokio::process::{Child, Command};
@@ -70,7 +70,7 @@ impl Tool {
     pub fn spawn(self, cluster: &Cluster, line: &str) -> Child {
         // The cluster verbs always come from redoubt-node, even if the nodes under test are Redis's.
         let ours = Some(crate::node()).filter(|node| binaries::is_ours(node));
-        let ours = ours.unwrap_or_else(|| redoubt_lab::binaries::built("redoubt-node").unwrap());
+        let ours = ours.unwrap_or_else(|| redoubt_harness::binaries::built("redoubt-node").unwrap());
         let (program, first) = match self {
             Tool::RedisCli => ("redis-cli".into(), "--cluster"),
             Tool::Plain => ("redis-cli".into(), "--no-raw"),

@@ -2,9 +2,9 @@
 
 use std::path::Path;
 
-use redoubt_lab::cluster::{Cluster, LIMIT, Shape, key_in};
-use redoubt_lab::server::{Server, ServerSpec};
-use redoubt_lab::{client, wait};
+use redoubt_harness::cluster::{Cluster, LIMIT, Shape, key_in};
+use redoubt_harness::server::{Server, ServerSpec};
+use redoubt_harness::{client, wait};
 use serde_json::json;
 
 use crate::typing::Tool::{self, Trib, Verbs};
@@ -412,7 +412,7 @@ mod with_redis_server {
 
     #[tokio::test]
     async fn with_redis_tools_a_backup_of_redis_cli_is_restored_and_functions_reach_a_new_master() {
-        let redis = redoubt_lab::binaries::Binaries::redis().unwrap().node;
+        let redis = redoubt_harness::binaries::Binaries::redis().unwrap().node;
         let mut cluster = filled(Shape { shards: vec![vec![redis]; 2], ..calm(0, 0) }).await;
         let library = "#!lua name=lib\nredis.register_function('seven', function() return 7 end)";
         let () = cluster.nodes[1].ask(&["FUNCTION", "LOAD", library]).await.unwrap();

@@ -6,12 +6,12 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use redoubt_lab::bench::peers;
-use redoubt_lab::client::{self, LONG_TIMEOUT};
-use redoubt_lab::cluster::{Cluster, LIMIT, Shape};
-use redoubt_lab::scratch::Scratch;
-use redoubt_lab::server::{Server, ServerSpec};
-use redoubt_lab::wait;
+use redoubt_harness::client::{self, LONG_TIMEOUT};
+use redoubt_harness::cluster::{Cluster, LIMIT, Shape};
+use redoubt_harness::peers;
+use redoubt_harness::scratch::Scratch;
+use redoubt_harness::server::{Server, ServerSpec};
+use redoubt_harness::wait;
 
 use crate::{Run, ctl, node, scratch, under_sentinels};
 
@@ -441,7 +441,7 @@ async fn a_second_backup_of_a_cluster_keeps_the_first_and_only_their_owner_reads
 
 #[test]
 fn with_netns_backups_leave_a_node_its_room() {
-    redoubt_lab::netns::isolated("backup::with_netns_backups_leave_a_node_its_room", || {
+    redoubt_harness::netns::isolated("backup::with_netns_backups_leave_a_node_its_room", || {
         let run = |line: &str| assert!(Command::new("sh").args(["-ec", line]).status().unwrap().success());
         let scratch = scratch();
         let disk = scratch.subdir("disk").unwrap();

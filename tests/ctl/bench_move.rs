@@ -1,6 +1,6 @@
 //! The lab's benchmark of `move` and `verify`, on few keys.
 
-use redoubt_lab::binaries;
+use redoubt_harness::binaries;
 
 use crate::{run, scratch};
 

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use redoubt_lab::binaries;
+use redoubt_harness::binaries;
 
 use crate::{Run, run, scratch};
 

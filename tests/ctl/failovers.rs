@@ -8,10 +8,10 @@ use std::fs;
 use std::net::SocketAddr;
 use std::time::Instant;
 
-use redoubt_lab::compare::results::Mode;
-use redoubt_lab::compare::rig::Rig;
-use redoubt_lab::server::Server;
-use redoubt_lab::wait;
+use redoubt_harness::compare::results::Mode;
+use redoubt_harness::compare::rig::Rig;
+use redoubt_harness::server::Server;
+use redoubt_harness::wait;
 
 use crate::repeats::count;
 use crate::site::{LIMIT, Outcome, Site, TAGS, keys_of, value_of};

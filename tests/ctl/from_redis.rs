@@ -7,13 +7,13 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
-use redoubt_lab::bench::peers;
-use redoubt_lab::binaries::{self, Binaries};
-use redoubt_lab::cluster::{self, Cluster, key_in};
-use redoubt_lab::deployment::{Deployment, Shape};
-use redoubt_lab::scratch::Scratch;
-use redoubt_lab::server::{Server, ServerSpec};
-use redoubt_lab::{client, dataset, wait};
+use redoubt_harness::binaries::{self, Binaries};
+use redoubt_harness::cluster::{self, Cluster, key_in};
+use redoubt_harness::deployment::{Deployment, Shape};
+use redoubt_harness::peers;
+use redoubt_harness::scratch::Scratch;
+use redoubt_harness::server::{Server, ServerSpec};
+use redoubt_harness::{client, dataset, wait};
 use tokio::process::{Child, Command};
 
 use crate::{ctl, node, run, scratch};

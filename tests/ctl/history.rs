@@ -3,11 +3,11 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use redoubt_lab::binaries::Binaries;
-use redoubt_lab::cluster::{Cluster, LIMIT, Shape, key_in};
-use redoubt_lab::deployment::{Deployment, MASTER_NAME};
-use redoubt_lab::server::{Server, ServerSpec};
-use redoubt_lab::wait;
+use redoubt_harness::binaries::Binaries;
+use redoubt_harness::cluster::{Cluster, LIMIT, Shape, key_in};
+use redoubt_harness::deployment::{Deployment, MASTER_NAME};
+use redoubt_harness::server::{Server, ServerSpec};
+use redoubt_harness::wait;
 use serde_json::{Value, json};
 
 use crate::{ctl, node, scratch, under_sentinels};

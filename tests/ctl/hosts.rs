@@ -3,11 +3,11 @@
 use std::cell::RefCell;
 use std::net::{Ipv4Addr, SocketAddr};
 
-use redoubt_lab::binaries::Binaries;
-use redoubt_lab::cluster::{self, Cluster};
-use redoubt_lab::deployment::{Deployment, Shape};
-use redoubt_lab::ports::PortLease;
-use redoubt_lab::server::{Location, ServerSpec};
+use redoubt_harness::binaries::Binaries;
+use redoubt_harness::cluster::{self, Cluster};
+use redoubt_harness::deployment::{Deployment, Shape};
+use redoubt_harness::ports::PortLease;
+use redoubt_harness::server::{Location, ServerSpec};
 
 /// The ports of the servers, which stay taken for as long as this value lives.
 #[derive(Default)]

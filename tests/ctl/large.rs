@@ -5,12 +5,12 @@
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 
-use redoubt_lab::binaries::find_in_path;
-use redoubt_lab::client::{self, LONG_TIMEOUT};
-use redoubt_lab::cluster::{Cluster, LIMIT, Shape};
-use redoubt_lab::scratch::Scratch;
-use redoubt_lab::server::{Server, ServerSpec};
-use redoubt_lab::wait;
+use redoubt_harness::binaries::find_in_path;
+use redoubt_harness::client::{self, LONG_TIMEOUT};
+use redoubt_harness::cluster::{Cluster, LIMIT, Shape};
+use redoubt_harness::scratch::Scratch;
+use redoubt_harness::server::{Server, ServerSpec};
+use redoubt_harness::wait;
 use redoubt_wire::resp::value::{Value, decode};
 
 use crate::from_redis::installed;

@@ -6,9 +6,9 @@ use std::time::{Duration, Instant};
 use futures_util::StreamExt;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
-use redoubt_lab::cluster::{self, key_in, slots_of};
-use redoubt_lab::server::{Server, ServerSpec};
-use redoubt_lab::{client, wait};
+use redoubt_harness::cluster::{self, key_in, slots_of};
+use redoubt_harness::server::{Server, ServerSpec};
+use redoubt_harness::{client, wait};
 
 use crate::hosts::{Hosts, ip};
 use crate::{ctl, repeats};

@@ -41,10 +41,10 @@ mod restart;
 use std::ffi::OsStr;
 use std::path::PathBuf;
 
-use redoubt_lab::binaries::{self, Binaries};
-use redoubt_lab::deployment::{Deployment, Shape};
-use redoubt_lab::scratch::Scratch;
-use redoubt_lab::server::ServerSpec;
+use redoubt_harness::binaries::{self, Binaries};
+use redoubt_harness::deployment::{Deployment, Shape};
+use redoubt_harness::scratch::Scratch;
+use redoubt_harness::server::ServerSpec;
 
 /// One run of `redoubtctl` that has ended.
 #[derive(Debug)]

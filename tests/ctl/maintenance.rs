@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use redoubt_lab::binaries::Binaries;
-use redoubt_lab::cluster::{self, Cluster, key_in};
-use redoubt_lab::deployment::{Deployment, MASTER_NAME, Shape};
-use redoubt_lab::server::Server;
-use redoubt_lab::wait;
+use redoubt_harness::binaries::Binaries;
+use redoubt_harness::cluster::{self, Cluster, key_in};
+use redoubt_harness::deployment::{Deployment, MASTER_NAME, Shape};
+use redoubt_harness::server::Server;
+use redoubt_harness::wait;
 
 use crate::{Run, ctl, node, scratch, under_sentinels};
 

@@ -11,10 +11,10 @@ mod site;
 use std::process::Stdio;
 use std::time::Duration;
 
-use redoubt_lab::cluster::{Shape, key_in};
-use redoubt_lab::deployment::MASTER_NAME;
-use redoubt_lab::server::{Server, ServerSpec};
-use redoubt_lab::{client, wait};
+use redoubt_harness::cluster::{Shape, key_in};
+use redoubt_harness::deployment::MASTER_NAME;
+use redoubt_harness::server::{Server, ServerSpec};
+use redoubt_harness::{client, wait};
 use serde_json::Value;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 

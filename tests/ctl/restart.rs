@@ -7,14 +7,14 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
-use redoubt_lab::binaries::{self, Binaries};
-use redoubt_lab::cluster::{self, Cluster};
-use redoubt_lab::deployment::{Deployment, Shape};
-use redoubt_lab::history::{self, History};
-use redoubt_lab::scratch::Scratch;
-use redoubt_lab::server::{Server, ServerSpec};
-use redoubt_lab::traffic::{Group, Kind, Profile, Traffic};
-use redoubt_lab::{dataset, wait};
+use redoubt_harness::binaries::{self, Binaries};
+use redoubt_harness::cluster::{self, Cluster};
+use redoubt_harness::deployment::{Deployment, Shape};
+use redoubt_harness::history::{self, History};
+use redoubt_harness::scratch::Scratch;
+use redoubt_harness::server::{Server, ServerSpec};
+use redoubt_harness::traffic::{Group, Kind, Profile, Traffic};
+use redoubt_harness::{dataset, wait};
 
 use crate::{Run, ctl, scratch, under_sentinels};
 

@@ -7,13 +7,13 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use redis::FromRedisValue;
-use redoubt_lab::bench::peers;
-use redoubt_lab::binaries::Binaries;
-use redoubt_lab::client::{self, LONG_TIMEOUT};
-use redoubt_lab::cluster::{self, Cluster, LIMIT};
-use redoubt_lab::deployment::{Deployment, Shape};
-use redoubt_lab::server::{Server, ServerSpec};
-use redoubt_lab::wait;
+use redoubt_harness::binaries::Binaries;
+use redoubt_harness::client::{self, LONG_TIMEOUT};
+use redoubt_harness::cluster::{self, Cluster, LIMIT};
+use redoubt_harness::deployment::{Deployment, Shape};
+use redoubt_harness::peers;
+use redoubt_harness::server::{Server, ServerSpec};
+use redoubt_harness::wait;
 
 use crate::{Run, ctl, node, program, run, scratch, under_sentinels};
 

@@ -18,10 +18,10 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use nix::sys::signal::Signal;
-use redoubt_lab::netns::{Net, isolated};
-use redoubt_lab::process::Process;
-use redoubt_lab::scratch::Scratch;
-use redoubt_lab::{binaries, wait};
+use redoubt_harness::netns::{Net, isolated};
+use redoubt_harness::process::Process;
+use redoubt_harness::scratch::Scratch;
+use redoubt_harness::{binaries, wait};
 use redoubt_net::blocking::Connection;
 use redoubt_net::tls::{Certificates, Purpose, Settings};
 use redoubt_wire::glob::glob_match;

@@ -2,9 +2,9 @@
 
 use std::collections::HashMap;
 
-use redoubt_lab::cluster::{Cluster, LIMIT, Shape, key_in};
-use redoubt_lab::server::Server;
-use redoubt_lab::wait;
+use redoubt_harness::cluster::{Cluster, LIMIT, Shape, key_in};
+use redoubt_harness::server::Server;
+use redoubt_harness::wait;
 
 use crate::{Run, ctl, node, scratch};
 

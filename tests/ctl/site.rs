@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use redis::aio::MultiplexedConnection;
 use redis::{FromRedisValue, Pipeline, Value};
-use redoubt_lab::compare::results::Mode;
-use redoubt_lab::compare::rig::Rig;
-use redoubt_lab::scratch::Scratch;
-use redoubt_lab::server::Server;
-use redoubt_lab::{client, wait};
+use redoubt_harness::compare::results::Mode;
+use redoubt_harness::compare::rig::Rig;
+use redoubt_harness::scratch::Scratch;
+use redoubt_harness::server::Server;
+use redoubt_harness::{client, wait};
 
 use crate::{Run, program, run, scratch};
 

@@ -3,11 +3,11 @@
 use std::fs;
 use std::os::unix::fs::FileExt;
 
-use redoubt_lab::compare::disks::{empty_volume, files_under};
-use redoubt_lab::compare::results::Mode;
-use redoubt_lab::compare::rig::{End, Rig};
-use redoubt_lab::server::Server;
-use redoubt_lab::{client, wait};
+use redoubt_harness::compare::disks::{empty_volume, files_under};
+use redoubt_harness::compare::results::Mode;
+use redoubt_harness::compare::rig::{End, Rig};
+use redoubt_harness::server::Server;
+use redoubt_harness::{client, wait};
 
 use crate::site::{LIMIT, Site, TAGS};
 

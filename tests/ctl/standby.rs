@@ -3,12 +3,12 @@
 use std::net::SocketAddr;
 use std::process::Stdio;
 
-use redoubt_lab::compare::disks::files_under;
-use redoubt_lab::compare::results::Mode;
-use redoubt_lab::compare::rig::{End, Rig};
-use redoubt_lab::netns::isolated;
-use redoubt_lab::server::Server;
-use redoubt_lab::wait;
+use redoubt_harness::compare::disks::files_under;
+use redoubt_harness::compare::results::Mode;
+use redoubt_harness::compare::rig::{End, Rig};
+use redoubt_harness::netns::isolated;
+use redoubt_harness::server::Server;
+use redoubt_harness::wait;
 use tokio::io::{AsyncBufReadExt, BufReader};
 
 use crate::archive::follows_the_serving_site;

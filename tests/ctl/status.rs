@@ -2,10 +2,10 @@
 
 use std::time::{Duration, SystemTime};
 
-use redoubt_lab::cluster::Shape;
-use redoubt_lab::deployment::Deployment;
-use redoubt_lab::server::{Server, ServerSpec};
-use redoubt_lab::wait;
+use redoubt_harness::cluster::Shape;
+use redoubt_harness::deployment::Deployment;
+use redoubt_harness::server::{Server, ServerSpec};
+use redoubt_harness::wait;
 use redoubt_net::tls::authority::Authority;
 
 use crate::hosts::Hosts;
@@ -220,7 +220,7 @@ async fn the_password_goes_only_to_a_server_with_the_name_of_a_member() {
     let (scratch, authority) = (crate::scratch(), Authority::new("test").unwrap());
     let server = ServerSpec::with_file("node", &crate::node(), &[]).start(&scratch).await.unwrap();
     authority.equip(server.dir(), "host", &["shop.example"]).unwrap();
-    let port = redoubt_lab::ports::PortLease::take_with_bus().unwrap();
+    let port = redoubt_harness::ports::PortLease::take_with_bus().unwrap();
     let files = "tls-cert-file host.crt tls-key-file host.key tls-ca-cert-file ca.crt tls-auth-clients no";
     tell(&server, &format!("CONFIG SET tls-port {} {files}", port.port())).await;
     for (name, code) in [("member.example", 1), ("shop.example", 0)] {

@@ -1,9 +1,9 @@
 //! States in which the tool could say that all is well, and arguments that it could take for others.
 
-use redoubt_lab::binaries;
-use redoubt_lab::cluster::LIMIT;
-use redoubt_lab::server::{Server, ServerSpec};
-use redoubt_lab::wait;
+use redoubt_harness::binaries;
+use redoubt_harness::cluster::LIMIT;
+use redoubt_harness::server::{Server, ServerSpec};
+use redoubt_harness::wait;
 use redoubt_net::tls::authority::Authority;
 use serde_json::Value;
 use tokio::process::Command;

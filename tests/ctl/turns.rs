@@ -5,10 +5,10 @@ use std::process::Stdio;
 use futures_util::future::join_all;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use redoubt_lab::client::Blocking;
-use redoubt_lab::cluster::LIMIT;
-use redoubt_lab::server::Server;
-use redoubt_lab::wait;
+use redoubt_harness::client::Blocking;
+use redoubt_harness::cluster::LIMIT;
+use redoubt_harness::server::Server;
+use redoubt_harness::wait;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::process::Child;
 

@@ -2,7 +2,7 @@
 
 use std::process::Stdio;
 
-use redoubt_lab::{binaries, wait};
+use redoubt_harness::{binaries, wait};
 use redoubt_manual::check_output;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::Command;

@@ -3,9 +3,9 @@
 use std::fs;
 use std::process::Stdio;
 
-use redoubt_lab::cluster::{Cluster, LIMIT, Shape, key_in};
-use redoubt_lab::server::{Server, ServerSpec};
-use redoubt_lab::wait;
+use redoubt_harness::cluster::{Cluster, LIMIT, Shape, key_in};
+use redoubt_harness::server::{Server, ServerSpec};
+use redoubt_harness::wait;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 
 use crate::{ctl, node, program, scratch};

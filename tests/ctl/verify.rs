@@ -5,15 +5,15 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
-use redoubt_lab::bench::peers;
-use redoubt_lab::binaries::Binaries;
-use redoubt_lab::cluster::reshard::Way;
-use redoubt_lab::cluster::{self, Cluster, slots_of};
-use redoubt_lab::deployment::{Deployment, Shape};
-use redoubt_lab::scratch::Scratch;
-use redoubt_lab::server::{Server, ServerSpec};
-use redoubt_lab::tls::Tls;
-use redoubt_lab::{client, dataset, wait};
+use redoubt_harness::binaries::Binaries;
+use redoubt_harness::cluster::reshard::Way;
+use redoubt_harness::cluster::{self, Cluster, slots_of};
+use redoubt_harness::deployment::{Deployment, Shape};
+use redoubt_harness::peers;
+use redoubt_harness::scratch::Scratch;
+use redoubt_harness::server::{Server, ServerSpec};
+use redoubt_harness::tls::Tls;
+use redoubt_harness::{client, dataset, wait};
 use redoubt_wire::slots::key_slot;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -485,7 +485,8 @@ async fn equal_names_cost_no_second_listing_and_rare_types_among_strings_are_com
 #[tokio::test]
 async fn each_side_has_its_own_login_and_certificates_and_no_key_counts_as_used() {
     let scratch = scratch();
-    let (tls, port) = (Tls::issue(scratch.path()).unwrap(), redoubt_lab::ports::PortLease::take().unwrap());
+    let (tls, port) =
+        (Tls::issue(scratch.path()).unwrap(), redoubt_harness::ports::PortLease::take().unwrap());
     let files: String = tls.directives().iter().map(|(name, file)| format!("{name} {file}\n")).collect();
     let plain = "maxmemory-policy allkeys-lfu\nuser app on >one ~k* +@read +@connection -@dangerous";
     let secured = format!("{files}tls-port {}\nuser app on >two ~* +@all", port.port());

@@ -5,8 +5,8 @@ use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
 
-use redoubt_lab::binaries;
-use redoubt_lab::scratch::Scratch;
+use redoubt_harness::binaries;
+use redoubt_harness::scratch::Scratch;
 use serde::Deserialize;
 use serde_json::{Value, json};
 

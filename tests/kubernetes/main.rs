@@ -39,8 +39,8 @@ use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use redoubt_lab::binaries;
-use redoubt_lab::scratch::Scratch;
+use redoubt_harness::binaries;
+use redoubt_harness::scratch::Scratch;
 
 const CHART: &str = "packaging/helm/redoubt";
 const SCRIPT: &str = "tests/kubernetes/cluster";

@@ -5,7 +5,7 @@ use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
 
-use redoubt_lab::scratch::Scratch;
+use redoubt_harness::scratch::Scratch;
 use serde_json::{Value, json};
 
 use crate::writer::Login;

@@ -4,13 +4,13 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use redoubt_lab::binaries::Binaries;
-use redoubt_lab::client::{self, LONG_TIMEOUT};
-use redoubt_lab::ports::PortLease;
-use redoubt_lab::process::Process;
-use redoubt_lab::scratch::Scratch;
-use redoubt_lab::server::{Server, ServerSpec};
-use redoubt_lab::wait;
+use redoubt_harness::binaries::Binaries;
+use redoubt_harness::client::{self, LONG_TIMEOUT};
+use redoubt_harness::ports::PortLease;
+use redoubt_harness::process::Process;
+use redoubt_harness::scratch::Scratch;
+use redoubt_harness::server::{Server, ServerSpec};
+use redoubt_harness::wait;
 
 const LINES: [&str; 2] = ["save \"\"", "repl-diskless-sync-delay 0"];
 /// A directive that names a master that does not exist.

@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use redoubt_lab::client::{self, LONG_TIMEOUT};
-use redoubt_lab::ports::PortLease;
-use redoubt_lab::scratch::Scratch;
-use redoubt_lab::server::{Server, ServerSpec};
-use redoubt_lab::{binaries, wait};
+use redoubt_harness::client::{self, LONG_TIMEOUT};
+use redoubt_harness::ports::PortLease;
+use redoubt_harness::scratch::Scratch;
+use redoubt_harness::server::{Server, ServerSpec};
+use redoubt_harness::{binaries, wait};
 
 const LIMIT: Duration = Duration::from_secs(60);
 const NODE: &str = "redoubt-node";

@@ -2,8 +2,8 @@
 
 use std::process::Command;
 
-use redoubt_lab::binaries::built;
-use redoubt_lab::scratch::Scratch;
+use redoubt_harness::binaries::built;
+use redoubt_harness::scratch::Scratch;
 
 /// Returns what the demo has printed.
 fn the_demo_kills_a_master_and_loses_nothing(mode: &str) -> String {

@@ -8,9 +8,9 @@ use std::time::Duration;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use redis::{Connection, RedisResult, Value};
-use redoubt_lab::binaries::Binaries;
-use redoubt_lab::scratch::Scratch;
-use redoubt_lab::server::ServerSpec;
+use redoubt_harness::binaries::Binaries;
+use redoubt_harness::scratch::Scratch;
+use redoubt_harness::server::ServerSpec;
 use redoubt_simkit::seeds::Seeds;
 
 const MAXMEMORY: usize = 256 << 20;

@@ -4,11 +4,11 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::time::Duration;
 
-use redoubt_lab::binaries::Binaries;
-use redoubt_lab::cluster::{Cluster, Shape};
-use redoubt_lab::deployment::Deployment;
-use redoubt_lab::server::Server;
-use redoubt_lab::{client, wait};
+use redoubt_harness::binaries::Binaries;
+use redoubt_harness::cluster::{Cluster, Shape};
+use redoubt_harness::deployment::Deployment;
+use redoubt_harness::server::Server;
+use redoubt_harness::{client, wait};
 
 use crate::kills::{copy_of, deployment_with, set, write_and_sync};
 use crate::played_disk;

@@ -14,12 +14,12 @@ use std::time::{Duration, Instant};
 
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
-use redoubt_lab::binaries::Binaries;
-use redoubt_lab::client::{self, LONG_TIMEOUT};
-use redoubt_lab::process::Process;
-use redoubt_lab::scratch::Scratch;
-use redoubt_lab::server::{Server, ServerSpec};
-use redoubt_lab::wait;
+use redoubt_harness::binaries::Binaries;
+use redoubt_harness::client::{self, LONG_TIMEOUT};
+use redoubt_harness::process::Process;
+use redoubt_harness::scratch::Scratch;
+use redoubt_harness::server::{Server, ServerSpec};
+use redoubt_harness::wait;
 use tokio::task::JoinSet;
 
 const WRITERS: usize = 8;

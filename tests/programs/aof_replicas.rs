@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use redoubt_lab::client::{self, LONG_TIMEOUT};
-use redoubt_lab::server::Server;
-use redoubt_lab::wait;
+use redoubt_harness::client::{self, LONG_TIMEOUT};
+use redoubt_harness::server::Server;
+use redoubt_harness::wait;
 
 use crate::resync::{logged, scratch, start};
 

@@ -3,11 +3,11 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use redoubt_lab::binaries::Binaries;
-use redoubt_lab::process::Process;
-use redoubt_lab::scratch::Scratch;
-use redoubt_lab::server::{Server, ServerSpec};
-use redoubt_lab::{dataset, wait};
+use redoubt_harness::binaries::Binaries;
+use redoubt_harness::process::Process;
+use redoubt_harness::scratch::Scratch;
+use redoubt_harness::server::{Server, ServerSpec};
+use redoubt_harness::{dataset, wait};
 
 const LIMIT: Duration = Duration::from_secs(20);
 
@@ -125,7 +125,10 @@ async fn redis_check_aof_finds_our_file_whole_and_ours_that_of_redis() {
     let scratch = Scratch::for_test(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let manifest = scratch.path().join("data/appendonlydir/appendonly.aof.manifest").display().to_string();
     let checkers = [
-        (redoubt_lab::binaries::find_in_path("redis-check-aof").expect("it comes with redis-server"), vec![]),
+        (
+            redoubt_harness::binaries::find_in_path("redis-check-aof").expect("it comes with redis-server"),
+            vec![],
+        ),
         (ours(), vec!["check-aof".to_owned()]),
     ];
     for (turn, program) in [ours(), redis()].iter().enumerate() {

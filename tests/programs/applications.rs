@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use redoubt_lab::process::Process;
+use redoubt_harness::process::Process;
 
 use crate::interpreters;
 use crate::scripts::{node, scratch};

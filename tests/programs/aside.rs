@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use redoubt_lab::binaries::Binaries;
-use redoubt_lab::cluster::{Cluster, Shape};
-use redoubt_lab::scratch::Scratch;
-use redoubt_lab::server::Server;
+use redoubt_harness::binaries::Binaries;
+use redoubt_harness::cluster::{Cluster, Shape};
+use redoubt_harness::scratch::Scratch;
+use redoubt_harness::server::Server;
 
 use crate::resync::{logged, scratch, start};
 

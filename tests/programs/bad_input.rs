@@ -6,11 +6,11 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use redoubt_lab::binaries::{Binaries, is_ours};
-use redoubt_lab::ports::PortLease;
-use redoubt_lab::process::{Ended, Process};
-use redoubt_lab::scratch::Scratch;
-use redoubt_lab::server::ServerSpec;
+use redoubt_harness::binaries::{Binaries, is_ours};
+use redoubt_harness::ports::PortLease;
+use redoubt_harness::process::{Ended, Process};
+use redoubt_harness::scratch::Scratch;
+use redoubt_harness::server::ServerSpec;
 
 const END_LIMIT: Duration = Duration::from_secs(20);
 
@@ -187,7 +187,7 @@ async fn a_snapshot_where_nothing_can_be_written() {
 /// A dump as the server itself writes it.
 async fn dump(scratch: &Scratch) -> Vec<u8> {
     let server = ServerSpec::with_file("writer", &node(), &["save \"\""]).start(scratch).await.unwrap();
-    redoubt_lab::dataset::fill(server.addr()).await.unwrap();
+    redoubt_harness::dataset::fill(server.addr()).await.unwrap();
     let () = server.ask(&["SAVE"]).await.unwrap();
     std::fs::read(server.dir().join("dump.rdb")).unwrap()
 }
@@ -251,7 +251,7 @@ async fn a_password_on_the_command_line_leaves_the_list_of_processes() {
     let process = Process::spawn(&node(), &args, None, scratch.path(), &scratch.path().join("log")).unwrap();
     let client = redis::Client::open(format!("redis://:hunter2@127.0.0.1:{}", port.port())).unwrap();
     let log_in = async || client.get_multiplexed_async_connection().await.map_err(|error| error.to_string());
-    redoubt_lab::wait::until("the password works", END_LIMIT, log_in).await.unwrap();
+    redoubt_harness::wait::until("the password works", END_LIMIT, log_in).await.unwrap();
     let shown = std::fs::read_to_string(format!("/proc/{}/cmdline", process.pid())).unwrap();
     assert!(!shown.is_empty() && !shown.contains("hunter2"), "{shown}");
 }

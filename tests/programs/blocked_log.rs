@@ -4,8 +4,8 @@ use std::fs::File;
 use std::io::{BufRead, BufReader};
 
 use nix::sys::stat::Mode;
-use redoubt_lab::scratch::Scratch;
-use redoubt_lab::server::Server;
+use redoubt_harness::scratch::Scratch;
+use redoubt_harness::server::Server;
 
 use crate::resync::{scratch, start};
 

@@ -4,9 +4,9 @@
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 
-use redoubt_lab::binaries::Binaries;
-use redoubt_lab::scratch::Scratch;
-use redoubt_lab::server::{Server, ServerSpec};
+use redoubt_harness::binaries::Binaries;
+use redoubt_harness::scratch::Scratch;
+use redoubt_harness::server::{Server, ServerSpec};
 
 use crate::interpreters;
 
@@ -38,7 +38,7 @@ async fn run(program: &Path, args: &[&str], input: &str) -> String {
 }
 
 mod with_redis_tools {
-    use redoubt_lab::binaries::find_in_path;
+    use redoubt_harness::binaries::find_in_path;
 
     use super::*;
 
@@ -87,7 +87,7 @@ mod with_redis_tools {
     async fn redis_cli_fetches_a_snapshot() {
         let scratch = scratch();
         let node = start_node(&scratch).await;
-        redoubt_lab::dataset::fill(node.addr()).await.unwrap();
+        redoubt_harness::dataset::fill(node.addr()).await.unwrap();
         let file = scratch.path().join("fetched.rdb");
         cli(&node, &["--rdb", &file.display().to_string()], "").await;
         let report = run(&tool("redis-check-rdb"), &[&file.display().to_string()], "").await;
@@ -124,7 +124,7 @@ mod with_redis_tools {
 }
 
 mod with_python {
-    use redoubt_lab::deployment::{Deployment, MASTER_NAME, Shape};
+    use redoubt_harness::deployment::{Deployment, MASTER_NAME, Shape};
 
     use super::*;
 

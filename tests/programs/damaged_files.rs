@@ -7,11 +7,11 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use redoubt_harness::binaries::Binaries;
+use redoubt_harness::cluster::{Cluster, Shape, key_in};
+use redoubt_harness::server::Server;
+use redoubt_harness::wait;
 use redoubt_insync::CopyId;
-use redoubt_lab::binaries::Binaries;
-use redoubt_lab::cluster::{Cluster, Shape, key_in};
-use redoubt_lab::server::Server;
-use redoubt_lab::wait;
 
 use crate::resync::scratch;
 use crate::sick_disk::shows;

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use redoubt_lab::bench::loadgen::{Request, fill};
-use redoubt_lab::binaries::Binaries;
-use redoubt_lab::scratch::Scratch;
-use redoubt_lab::server::{Server, ServerSpec};
-use redoubt_lab::wait;
+use redoubt_harness::binaries::Binaries;
+use redoubt_harness::loadgen::{Request, fill};
+use redoubt_harness::scratch::Scratch;
+use redoubt_harness::server::{Server, ServerSpec};
+use redoubt_harness::wait;
 
 async fn figure(node: &Server, field: &str) -> u64 {
     node.info("everything").await.unwrap()[field].parse().unwrap()

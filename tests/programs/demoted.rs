@@ -3,9 +3,9 @@
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use redoubt_lab::binaries::Binaries;
-use redoubt_lab::cluster::{Cluster, LIMIT, Shape, key_in};
-use redoubt_lab::wait;
+use redoubt_harness::binaries::Binaries;
+use redoubt_harness::cluster::{Cluster, LIMIT, Shape, key_in};
+use redoubt_harness::wait;
 
 use crate::resync::{logged, scratch};
 use crate::sick_disk::shows;

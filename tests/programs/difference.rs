@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use redoubt_lab::server::Server;
-use redoubt_lab::wait;
+use redoubt_harness::server::Server;
+use redoubt_harness::wait;
 
 use crate::resync::{logged, scratch, start};
 

@@ -3,10 +3,10 @@
 use std::path::Path;
 use std::time::Duration;
 
-use redoubt_lab::cluster::{Cluster, Shape};
-use redoubt_lab::scratch::Scratch;
-use redoubt_lab::server::{Server, ServerSpec};
-use redoubt_lab::{dataset, wait};
+use redoubt_harness::cluster::{Cluster, Shape};
+use redoubt_harness::scratch::Scratch;
+use redoubt_harness::server::{Server, ServerSpec};
+use redoubt_harness::{dataset, wait};
 
 use crate::interop_replication::{count, ours, peer};
 use crate::resync::{logged, scratch, start};

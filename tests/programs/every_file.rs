@@ -5,9 +5,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use redoubt_lab::deployment::Deployment;
-use redoubt_lab::server::Server;
-use redoubt_lab::wait;
+use redoubt_harness::deployment::Deployment;
+use redoubt_harness::server::Server;
+use redoubt_harness::wait;
 
 use crate::damaged_files::{change, has_recorded_damage, has_reported, named};
 use crate::kills::{copy_of, deployment_with, last_increment};

@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use redoubt_lab::binaries::Binaries;
-use redoubt_lab::client::{self, LONG_TIMEOUT};
-use redoubt_lab::scratch::Scratch;
-use redoubt_lab::server::{Server, ServerSpec};
-use redoubt_lab::{dataset, wait};
+use redoubt_harness::binaries::Binaries;
+use redoubt_harness::client::{self, LONG_TIMEOUT};
+use redoubt_harness::scratch::Scratch;
+use redoubt_harness::server::{Server, ServerSpec};
+use redoubt_harness::{dataset, wait};
 
 use crate::resync::logged;
 

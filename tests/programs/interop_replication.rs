@@ -10,12 +10,12 @@ use std::time::Duration;
 
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
-use redoubt_lab::bench::peers;
-use redoubt_lab::binaries::Binaries;
-use redoubt_lab::client::LONG_TIMEOUT;
-use redoubt_lab::dataset;
-use redoubt_lab::scratch::Scratch;
-use redoubt_lab::server::{Server, ServerSpec};
+use redoubt_harness::binaries::Binaries;
+use redoubt_harness::client::LONG_TIMEOUT;
+use redoubt_harness::dataset;
+use redoubt_harness::peers;
+use redoubt_harness::scratch::Scratch;
+use redoubt_harness::server::{Server, ServerSpec};
 
 use crate::relay::Relay;
 
@@ -78,9 +78,11 @@ async fn partial_resync_after_a_cut_link(master: PathBuf, replica: PathBuf) {
         assert_eq!(killed, 1);
         dataset::churn(master.addr(), 300, cut).await.unwrap();
         let what = format!("partial resynchronisation {cut} is counted");
-        redoubt_lab::wait::until(&what, LINK_LIMIT, async || match count(&master, "sync_partial_ok").await {
-            n if n >= cut => Ok(()),
-            n => Err(format!("sync_partial_ok:{n}")),
+        redoubt_harness::wait::until(&what, LINK_LIMIT, async || {
+            match count(&master, "sync_partial_ok").await {
+                n if n >= cut => Ok(()),
+                n => Err(format!("sync_partial_ok:{n}")),
+            }
         })
         .await
         .unwrap();

@@ -11,12 +11,12 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use parking_lot::Mutex;
 use rand::RngExt;
+use redoubt_harness::binaries::Binaries;
+use redoubt_harness::cluster::{self, Cluster};
+use redoubt_harness::deployment::{Deployment, Shape};
+use redoubt_harness::server::{Server, ServerSpec};
+use redoubt_harness::{client, wait};
 use redoubt_insync::CopyId;
-use redoubt_lab::binaries::Binaries;
-use redoubt_lab::cluster::{self, Cluster};
-use redoubt_lab::deployment::{Deployment, Shape};
-use redoubt_lab::server::{Server, ServerSpec};
-use redoubt_lab::{client, wait};
 use tokio::task::JoinSet;
 
 use crate::played_disk;

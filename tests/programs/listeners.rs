@@ -4,10 +4,10 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
-use redoubt_lab::binaries::Binaries;
-use redoubt_lab::ports::PortLease;
-use redoubt_lab::scratch::Scratch;
-use redoubt_lab::server::{Server, ServerSpec};
+use redoubt_harness::binaries::Binaries;
+use redoubt_harness::ports::PortLease;
+use redoubt_harness::scratch::Scratch;
+use redoubt_harness::server::{Server, ServerSpec};
 use redoubt_net::blocking::Connection;
 use redoubt_net::tls::authority::Authority;
 use redoubt_net::tls::{Certificates, Purpose, Settings};

@@ -3,9 +3,9 @@
 use std::path::Path;
 use std::time::Duration;
 
-use redoubt_lab::scratch::Scratch;
-use redoubt_lab::server::{Server, ServerSpec};
-use redoubt_lab::wait::until;
+use redoubt_harness::scratch::Scratch;
+use redoubt_harness::server::{Server, ServerSpec};
+use redoubt_harness::wait::until;
 
 use crate::aof_with_redis_server::installed;
 use crate::interop_replication::{ours, peer};

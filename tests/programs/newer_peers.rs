@@ -3,9 +3,9 @@
 mod stored {
     use std::fs;
 
-    use redoubt_lab::client::{self, LONG_TIMEOUT};
-    use redoubt_lab::scratch::Scratch;
-    use redoubt_lab::server::{Server, ServerSpec};
+    use redoubt_harness::client::{self, LONG_TIMEOUT};
+    use redoubt_harness::scratch::Scratch;
+    use redoubt_harness::server::{Server, ServerSpec};
 
     use crate::interop_replication::ours;
     use crate::resync::{logged, play_master, scratch};
@@ -99,10 +99,10 @@ mod stored {
 mod with_peers {
     use std::path::Path;
 
-    use redoubt_lab::client::{self, LONG_TIMEOUT};
-    use redoubt_lab::scratch::Scratch;
-    use redoubt_lab::server::{Server, ServerSpec};
-    use redoubt_lab::{dataset, wait};
+    use redoubt_harness::client::{self, LONG_TIMEOUT};
+    use redoubt_harness::scratch::Scratch;
+    use redoubt_harness::server::{Server, ServerSpec};
+    use redoubt_harness::{dataset, wait};
 
     use crate::interop_replication::{ours, peer};
     use crate::resync::{logged, scratch};

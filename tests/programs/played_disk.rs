@@ -4,8 +4,8 @@
 use std::fs;
 use std::process::Command;
 
-use redoubt_lab::scratch::Scratch;
-use redoubt_lab::server::{Location, Server};
+use redoubt_harness::scratch::Scratch;
+use redoubt_harness::server::{Location, Server};
 
 /// The source of the library that is loaded into a node. It spares the log, which is standard output.
 const LIBRARY: &str = r#"

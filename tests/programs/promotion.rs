@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::time::Duration;
 
-use redoubt_lab::binaries::Binaries;
-use redoubt_lab::client;
-use redoubt_lab::scratch::Scratch;
-use redoubt_lab::server::{Server, ServerSpec};
+use redoubt_harness::binaries::Binaries;
+use redoubt_harness::client;
+use redoubt_harness::scratch::Scratch;
+use redoubt_harness::server::{Server, ServerSpec};
 
 const LINK_LIMIT: Duration = Duration::from_secs(20);
 const LINES: [&str; 3] = ["save \"\"", "appendonly no", "repl-diskless-sync-delay 0"];
@@ -85,14 +85,14 @@ async fn a_killed_master_leaves_every_acknowledged_write_on_its_replica() {
             Some(n) if n > 200 => Ok(()),
             least => Err(format!("{least:?} writes")),
         };
-        redoubt_lab::wait::until("all writers are at work", LINK_LIMIT, busy).await.unwrap();
+        redoubt_harness::wait::until("all writers are at work", LINK_LIMIT, busy).await.unwrap();
         master.kill().unwrap();
         stop.store(true, Ordering::Relaxed);
         writers.join_all().await;
         for (i, acknowledged) in acknowledged.iter().enumerate() {
             let acknowledged = acknowledged.load(Ordering::Relaxed);
             let what = format!("counter {i} of the replica is at least {acknowledged}");
-            redoubt_lab::wait::until(&what, LINK_LIMIT, async || {
+            redoubt_harness::wait::until(&what, LINK_LIMIT, async || {
                 let held: Option<i64> =
                     replica.ask(&["GET", &format!("counter:{i}")]).await.map_err(|e| e.to_string())?;
                 if held.unwrap_or(0) >= acknowledged { Ok(()) } else { Err(format!("{held:?}")) }

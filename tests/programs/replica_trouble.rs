@@ -2,8 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use redoubt_lab::client::LONG_TIMEOUT;
-use redoubt_lab::{dataset, wait};
+use redoubt_harness::client::LONG_TIMEOUT;
+use redoubt_harness::{dataset, wait};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::interop_replication::count;

@@ -4,11 +4,11 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
 
-use redoubt_lab::binaries::Binaries;
-use redoubt_lab::client::cmd;
-use redoubt_lab::scratch::Scratch;
-use redoubt_lab::server::{Server, ServerSpec};
-use redoubt_lab::wait::until;
+use redoubt_harness::binaries::Binaries;
+use redoubt_harness::client::cmd;
+use redoubt_harness::scratch::Scratch;
+use redoubt_harness::server::{Server, ServerSpec};
+use redoubt_harness::wait::until;
 use redoubt_wire::resp::value::decode;
 
 const LIMIT: Duration = Duration::from_secs(60);

@@ -6,12 +6,12 @@ use std::io::{BufRead, BufReader, PipeWriter};
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use redoubt_lab::scratch::Scratch;
+use redoubt_harness::scratch::Scratch;
 
 const PROGRAMS: [&str; 4] = ["redoubt-node", "redoubt-sentinel", "redoubt-vip-hook", "redoubt-lab"];
 
 fn program(name: &str) -> Command {
-    let mut command = Command::new(redoubt_lab::binaries::built(name).unwrap());
+    let mut command = Command::new(redoubt_harness::binaries::built(name).unwrap());
     // Unset CARGO: under cargo the lab would rebuild the programs, which other tests are running.
     command.env_remove("CARGO");
     command

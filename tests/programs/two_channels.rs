@@ -2,10 +2,10 @@
 
 use std::path::{Path, PathBuf};
 
-use redoubt_lab::client::LONG_TIMEOUT;
-use redoubt_lab::scratch::Scratch;
-use redoubt_lab::server::{Server, ServerSpec};
-use redoubt_lab::{dataset, wait};
+use redoubt_harness::client::LONG_TIMEOUT;
+use redoubt_harness::scratch::Scratch;
+use redoubt_harness::server::{Server, ServerSpec};
+use redoubt_harness::{dataset, wait};
 
 use crate::interop_replication::{count, ours, peer};
 use crate::relay::Relay;

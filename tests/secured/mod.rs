@@ -7,12 +7,12 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
-use redoubt_lab::bench::peers;
-use redoubt_lab::scratch::Scratch;
-use redoubt_lab::server::Server;
-use redoubt_lab::tls::Tls;
-use redoubt_lab::traffic::Traffic;
-use redoubt_lab::wait;
+use redoubt_harness::peers;
+use redoubt_harness::scratch::Scratch;
+use redoubt_harness::server::Server;
+use redoubt_harness::tls::Tls;
+use redoubt_harness::traffic::Traffic;
+use redoubt_harness::wait;
 use redoubt_net::blocking::Stream;
 use redoubt_net::tls::authority::Authority;
 use redoubt_net::tls::{Certificates, Checked, Purpose, Settings};
@@ -239,7 +239,7 @@ pub fn redis_cli(server: &Server, line: &str) -> String {
     let mut command = Command::new("redis-cli");
     output_of(
         command
-            .args(redoubt_lab::tls::flags())
+            .args(redoubt_harness::tls::flags())
             .args(["-p", &server.port().to_string()])
             .args(line.split(' ')),
     )

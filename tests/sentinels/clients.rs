@@ -6,11 +6,11 @@
 
 use std::time::{Duration, Instant};
 
-use redoubt_lab::binaries::Binaries;
-use redoubt_lab::client::{self, Role};
-use redoubt_lab::deployment::{Deployment, MASTER_NAME, Shape};
-use redoubt_lab::scratch::Scratch;
-use redoubt_lab::wait;
+use redoubt_harness::binaries::Binaries;
+use redoubt_harness::client::{self, Role};
+use redoubt_harness::deployment::{Deployment, MASTER_NAME, Shape};
+use redoubt_harness::scratch::Scratch;
+use redoubt_harness::wait;
 
 use crate::writers::{Outcome, Script, Task, Writer};
 

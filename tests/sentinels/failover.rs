@@ -3,12 +3,12 @@
 
 use std::time::Duration;
 
-use redoubt_lab::binaries::{Binaries, is_ours};
-use redoubt_lab::deployment::{Deployment, MASTER_NAME, Shape};
-use redoubt_lab::failover::{self, Fault, Figures, Plan};
-use redoubt_lab::scratch::Scratch;
-use redoubt_lab::subscription::Subscription;
-use redoubt_lab::traffic::Pace;
+use redoubt_harness::binaries::{Binaries, is_ours};
+use redoubt_harness::deployment::{Deployment, MASTER_NAME, Shape};
+use redoubt_harness::failover::{self, Fault, Figures, Plan};
+use redoubt_harness::scratch::Scratch;
+use redoubt_harness::subscription::Subscription;
+use redoubt_harness::traffic::Pace;
 
 const WRITERS: usize = 8;
 
@@ -76,7 +76,7 @@ async fn sentinels_remember_the_new_master_over_their_own_restart() {
     let mut deployment = Deployment::start(&shape(ours()), scratch).await.unwrap();
     let () = deployment.sentinels[0].ask(&["SENTINEL", "FAILOVER", MASTER_NAME]).await.unwrap();
     let what = "the Sentinels name another master than the first";
-    redoubt_lab::wait::until(what, Duration::from_secs(30), async || {
+    redoubt_harness::wait::until(what, Duration::from_secs(30), async || {
         match deployment.settled(Duration::from_secs(5)).await {
             Ok(0) => Err("still the first".to_string()),
             Ok(_) => Ok(()),

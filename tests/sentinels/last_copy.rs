@@ -3,10 +3,10 @@
 
 use std::time::Duration;
 
-use redoubt_lab::binaries::Binaries;
-use redoubt_lab::deployment::{Deployment, Shape};
-use redoubt_lab::scratch::Scratch;
-use redoubt_lab::wait;
+use redoubt_harness::binaries::Binaries;
+use redoubt_harness::deployment::{Deployment, Shape};
+use redoubt_harness::scratch::Scratch;
+use redoubt_harness::wait;
 
 const LIMIT: Duration = Duration::from_secs(40);
 

@@ -6,14 +6,14 @@ mod with_redis_server {
     use std::net::SocketAddr;
     use std::time::Duration;
 
-    use redoubt_lab::binaries::{Binaries, is_ours};
-    use redoubt_lab::deployment::{Deployment, MASTER_NAME, Shape};
-    use redoubt_lab::failover::{self, Fault, Plan};
-    use redoubt_lab::scratch::Scratch;
-    use redoubt_lab::server::Server;
-    use redoubt_lab::subscription::Subscription;
-    use redoubt_lab::traffic::Pace;
-    use redoubt_lab::{client, wait};
+    use redoubt_harness::binaries::{Binaries, is_ours};
+    use redoubt_harness::deployment::{Deployment, MASTER_NAME, Shape};
+    use redoubt_harness::failover::{self, Fault, Plan};
+    use redoubt_harness::scratch::Scratch;
+    use redoubt_harness::server::Server;
+    use redoubt_harness::subscription::Subscription;
+    use redoubt_harness::traffic::Pace;
+    use redoubt_harness::{client, wait};
 
     const LIMIT: Duration = Duration::from_secs(40);
     const WRITERS: usize = 4;
@@ -39,7 +39,7 @@ mod with_redis_server {
         fields.get(name).unwrap_or_else(|| panic!("no field {name} in {fields:?}")).clone()
     }
 
-    async fn report(sentinel: &Server) -> redoubt_lab::error::Result<Report> {
+    async fn report(sentinel: &Server) -> redoubt_harness::error::Result<Report> {
         let addr = sentinel.ask(&["SENTINEL", "GET-MASTER-ADDR-BY-NAME", MASTER_NAME]).await?;
         let master: Fields = sentinel.ask(&["SENTINEL", "MASTER", MASTER_NAME]).await?;
         let alike = [

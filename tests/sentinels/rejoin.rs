@@ -3,10 +3,10 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use redoubt_lab::binaries::Binaries;
-use redoubt_lab::scratch::Scratch;
-use redoubt_lab::server::{Server, ServerSpec};
-use redoubt_lab::{dataset, wait};
+use redoubt_harness::binaries::Binaries;
+use redoubt_harness::scratch::Scratch;
+use redoubt_harness::server::{Server, ServerSpec};
+use redoubt_harness::{dataset, wait};
 
 const LIMIT: Duration = Duration::from_secs(20);
 
@@ -175,7 +175,9 @@ async fn a_node_says_that_it_is_loading_and_answers_what_may_be_asked_meanwhile(
     let addr = node.addr();
     let asks = async {
         let ask = async |words: &[&str]| {
-            redoubt_lab::client::ask::<String>(addr, LIMIT, words).await.map_err(|error| error.to_string())
+            redoubt_harness::client::ask::<String>(addr, LIMIT, words)
+                .await
+                .map_err(|error| error.to_string())
         };
         wait::until("it is loading", LIMIT, async || match ask(&["INFO", "persistence"]).await? {
             info if info.contains("\r\nloading:1\r\nasync_loading:0\r\n") => Ok(()),
@@ -190,15 +192,16 @@ async fn a_node_says_that_it_is_loading_and_answers_what_may_be_asked_meanwhile(
         // A loading node has to accept a role change: a Sentinel orders that only once, perhaps at this moment.
         assert_eq!(ask(&["REPLICAOF", "NO", "ONE"]).await.as_deref(), Ok("OK"));
         // A Sentinel sends the role change in a transaction.
-        let mut sentinel = redoubt_lab::client::connect(addr, LIMIT).await.unwrap();
+        let mut sentinel = redoubt_harness::client::connect(addr, LIMIT).await.unwrap();
         let mut order = redis::pipe();
         order.atomic().cmd("SLAVEOF").arg(&["NO", "ONE"]).cmd("CLIENT").arg(&["KILL", "TYPE", "pubsub"]);
         let done: (String, u64) = order.query_async(&mut sentinel).await.unwrap();
         assert_eq!(done, ("OK".into(), 0));
         let info = ask(&["INFO", "persistence"]).await.unwrap();
         assert!(info.contains("loading_total_bytes:") && info.contains("loading_rdb_used_mem:"), "{info}");
-        let () =
-            redoubt_lab::client::ask(addr, LIMIT, &["CONFIG", "SET", "key-load-delay", "0"]).await.unwrap();
+        let () = redoubt_harness::client::ask(addr, LIMIT, &["CONFIG", "SET", "key-load-delay", "0"])
+            .await
+            .unwrap();
     };
     let (restarted, ()) = tokio::join!(node.restart(), asks);
     restarted.unwrap();

@@ -3,15 +3,15 @@
 
 use std::time::Duration;
 
-use redoubt_lab::binaries::Binaries;
-use redoubt_lab::deployment::{Deployment, MASTER_NAME, Shape};
-use redoubt_lab::failover::same_data;
-use redoubt_lab::history::{Anomaly, check};
-use redoubt_lab::scratch::Scratch;
-use redoubt_lab::server::Server;
-use redoubt_lab::subscription::Subscription;
-use redoubt_lab::traffic::{Pace, Traffic};
-use redoubt_lab::wait;
+use redoubt_harness::binaries::Binaries;
+use redoubt_harness::deployment::{Deployment, MASTER_NAME, Shape};
+use redoubt_harness::failover::same_data;
+use redoubt_harness::history::{Anomaly, check};
+use redoubt_harness::scratch::Scratch;
+use redoubt_harness::server::Server;
+use redoubt_harness::subscription::Subscription;
+use redoubt_harness::traffic::{Pace, Traffic};
+use redoubt_harness::wait;
 
 const LIMIT: Duration = Duration::from_secs(20);
 

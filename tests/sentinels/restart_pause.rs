@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use redoubt_lab::scratch::Scratch;
+use redoubt_harness::scratch::Scratch;
 
 const UNIT: &str = include_str!("../../configs/systemd/redoubt-node@.service");
 

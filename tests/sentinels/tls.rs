@@ -3,13 +3,13 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use redoubt_lab::binaries::Binaries;
-use redoubt_lab::deployment::{Deployment, MASTER_NAME, Shape};
-use redoubt_lab::failover::{Fault, Figures, Plan, round};
-use redoubt_lab::history::check;
-use redoubt_lab::server::ServerSpec;
-use redoubt_lab::subscription::Subscription;
-use redoubt_lab::traffic::{Group, Kind, Pace, Traffic};
+use redoubt_harness::binaries::Binaries;
+use redoubt_harness::deployment::{Deployment, MASTER_NAME, Shape};
+use redoubt_harness::failover::{Fault, Figures, Plan, round};
+use redoubt_harness::history::check;
+use redoubt_harness::server::ServerSpec;
+use redoubt_harness::subscription::Subscription;
+use redoubt_harness::traffic::{Group, Kind, Pace, Traffic};
 
 use crate::secured::{self, Members, PING, PSYNC, alone, only_members_get, scratch, tls_only};
 

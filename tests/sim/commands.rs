@@ -1,8 +1,8 @@
 //! What clients see of a Sentinel in a simulated deployment.
 
-use redoubt_lab::sim::plan::Plan;
-use redoubt_lab::sim::time::SECOND;
-use redoubt_lab::sim::world::World;
+use redoubt_sim::plan::Plan;
+use redoubt_sim::time::SECOND;
+use redoubt_sim::world::World;
 use redoubt_wire::resp::reply::Protocol::Resp3;
 use redoubt_wire::resp::value::Value;
 

@@ -1,9 +1,9 @@
 //! A master returns with less data than its replicas hold, before the Sentinels would consider it down.
 
-use redoubt_lab::sim::files::Folder;
-use redoubt_lab::sim::plan::{Kind, Plan};
-use redoubt_lab::sim::time::{MS, SECOND};
-use redoubt_lab::sim::world::World;
+use redoubt_sim::files::Folder;
+use redoubt_sim::plan::{Kind, Plan};
+use redoubt_sim::time::{MS, SECOND};
+use redoubt_sim::world::World;
 
 use super::stories::{await_agreement, introduced, settled};
 

@@ -1,8 +1,8 @@
 //! The rules of a Sentinel, one by one, in a simulated deployment without other faults.
 
-use redoubt_lab::sim::plan::Plan;
-use redoubt_lab::sim::time::{MS, SECOND, Us};
-use redoubt_lab::sim::world::World;
+use redoubt_sim::plan::Plan;
+use redoubt_sim::time::{MS, SECOND, Us};
+use redoubt_sim::world::World;
 use redoubt_simkit::seeds::short_or_long;
 use redoubt_wire::resp::value::Value;
 

@@ -1,11 +1,11 @@
 //! Simulated deployments in which one thing happens at a time.
 
-use redoubt_lab::sim::files::Folder;
-use redoubt_lab::sim::node::Life;
-use redoubt_lab::sim::plan::{Kind, Plan};
-use redoubt_lab::sim::sentinel::Fuse;
-use redoubt_lab::sim::time::{MS, SECOND, Us};
-use redoubt_lab::sim::world::World;
+use redoubt_sim::files::Folder;
+use redoubt_sim::node::Life;
+use redoubt_sim::plan::{Kind, Plan};
+use redoubt_sim::sentinel::Fuse;
+use redoubt_sim::time::{MS, SECOND, Us};
+use redoubt_sim::world::World;
 use redoubt_simkit::seeds::short_or_long;
 
 /// The deployment of a plan, connected and in good health.

@@ -1,8 +1,8 @@
 //! Simulated deployments under `strict-trust`.
 
-use redoubt_lab::sim::plan::{Plan, Scenario};
-use redoubt_lab::sim::run::{Trace, run};
-use redoubt_lab::sim::time::{MS, SECOND};
+use redoubt_sim::plan::{Plan, Scenario};
+use redoubt_sim::run::{Trace, run};
+use redoubt_sim::time::{MS, SECOND};
 use redoubt_simkit::seeds::short_or_long;
 
 use crate::stories::{await_agreement, settled};

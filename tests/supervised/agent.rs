@@ -11,10 +11,10 @@ use nix::fcntl::OFlag;
 use nix::sys::signal::Signal;
 use nix::sys::stat::Mode;
 use nix::unistd::mkfifo;
-use redoubt_lab::netns::{INTERFACE, Net, isolated};
-use redoubt_lab::process::Process;
-use redoubt_lab::scratch::Scratch;
-use redoubt_lab::{binaries, wait};
+use redoubt_harness::netns::{INTERFACE, Net, isolated};
+use redoubt_harness::process::Process;
+use redoubt_harness::scratch::Scratch;
+use redoubt_harness::{binaries, wait};
 use redoubt_vip_hook::control::{self, Reply, Request};
 
 use crate::manager::{self, Manager};

@@ -17,13 +17,13 @@ use nix::sys::signal::{Signal, kill};
 use nix::sys::stat::Mode;
 use nix::unistd::{Pid, getsid, mkfifo};
 use redis::FromRedisValue;
-use redoubt_lab::binaries::Binaries;
-use redoubt_lab::client::{self, LONG_TIMEOUT};
-use redoubt_lab::ports::PortLease;
-use redoubt_lab::process::Process;
-use redoubt_lab::scratch::Scratch;
-use redoubt_lab::server::{Server, ServerSpec};
-use redoubt_lab::wait;
+use redoubt_harness::binaries::Binaries;
+use redoubt_harness::client::{self, LONG_TIMEOUT};
+use redoubt_harness::ports::PortLease;
+use redoubt_harness::process::Process;
+use redoubt_harness::scratch::Scratch;
+use redoubt_harness::server::{Server, ServerSpec};
+use redoubt_harness::wait;
 
 /// The timeout for expected events, on a machine that is busy with other tests.
 const LIMIT: Duration = Duration::from_secs(30);
@@ -74,7 +74,7 @@ impl Started {
         self.lease.addr()
     }
 
-    async fn ask<T: FromRedisValue>(&self, words: &[&str]) -> redoubt_lab::Result<T> {
+    async fn ask<T: FromRedisValue>(&self, words: &[&str]) -> redoubt_harness::Result<T> {
         client::ask(self.addr(), LONG_TIMEOUT, words).await
     }
 
@@ -227,7 +227,7 @@ async fn a_sentinel_is_alive_while_its_log_blocks_and_until_it_hangs() {
 async fn a_node_that_loads_is_not_ready_and_asks_for_patience() {
     let scratch = scratch();
     let writer = ServerSpec::with_file("node", &node(), &["save \"\""]).start(&scratch).await.unwrap();
-    redoubt_lab::dataset::fill(writer.addr()).await.unwrap();
+    redoubt_harness::dataset::fill(writer.addr()).await.unwrap();
     let keys: u64 = writer.ask(&["DBSIZE"]).await.unwrap();
     let () = writer.ask(&["SAVE"]).await.unwrap();
     drop(writer);

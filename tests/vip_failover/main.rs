@@ -10,13 +10,13 @@ use std::net::{IpAddr, TcpStream};
 use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
-use redoubt_lab::binaries::find_in_path;
-use redoubt_lab::deployment::MASTER_NAME;
-use redoubt_lab::netns::isolated;
-use redoubt_lab::scratch::Scratch;
-use redoubt_lab::tls::Tls;
-use redoubt_lab::vip::site::{CLIENT, NODE_PORT, SENTINEL_PORT, VIP, VIP6};
-use redoubt_lab::vip::{Fault, Mover, Shape, Site};
+use redoubt_harness::binaries::find_in_path;
+use redoubt_harness::deployment::MASTER_NAME;
+use redoubt_harness::netns::isolated;
+use redoubt_harness::scratch::Scratch;
+use redoubt_harness::tls::Tls;
+use redoubt_harness::vip::site::{CLIENT, NODE_PORT, SENTINEL_PORT, VIP, VIP6};
+use redoubt_harness::vip::{Fault, Mover, Shape, Site};
 
 const LIMIT: Duration = Duration::from_secs(40);
 /// The time after which an agent that is dead, hung or cut off holds nothing: the lease, plus the kernel's granularity.
@@ -272,7 +272,7 @@ fn with_netns_and_arping_the_known_recipe_moves_the_address() {
             println!("{cost:?}");
             assert!(cost.neighbour, "the script announced it");
             // The script's output is logged when it exits, and its announcement takes a second.
-            let said = redoubt_lab::wait::until("the script's words are logged", LIMIT, async || {
+            let said = redoubt_harness::wait::until("the script's words are logged", LIMIT, async || {
                 let log = site.sentinel_log(cost.to).map_err(|error| error.to_string())?;
                 if log.contains("eth0 has 10.0.0.100/32") { Ok(()) } else { Err(log) }
             });
@@ -287,7 +287,7 @@ fn with_netns_and_arping_the_known_recipe_moves_the_address() {
 fn with_netns_and_with_released_agents_of_the_last_release_stand_beside_ours() {
     on_site("_and_with_released_agents_of_the_last_release_stand_beside_ours", usual, async |site| {
         let released = std::path::Path::new(env!("CARGO_TARGET_TMPDIR")).join("../released/redoubt-vip-hook");
-        let (ours, start) = (redoubt_lab::binaries::vip_hook().unwrap(), Instant::now());
+        let (ours, start) = (redoubt_harness::binaries::vip_hook().unwrap(), Instant::now());
         for fault in [Fault::Manual, Fault::Cut, Fault::CutAgentHangs, Fault::CutAgentKilled] {
             for (leaves, follows) in [(&ours, &released), (&released, &ours)] {
                 let holder = site.settled().await.unwrap();

@@ -3,8 +3,8 @@
 use std::collections::HashMap;
 use std::path::Path;
 
-use redoubt_lab::netns::{CLIENTS_VIP, Net, mac_text};
-use redoubt_lab::{binaries, wait};
+use redoubt_harness::netns::{CLIENTS_VIP, Net, mac_text};
+use redoubt_harness::{binaries, wait};
 
 use super::*;
 

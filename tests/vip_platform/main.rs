@@ -7,7 +7,7 @@ use std::process::Stdio;
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
-use redoubt_lab::netns::{Heard, Host, INTERFACE, Net, isolated, mac_text};
+use redoubt_harness::netns::{Heard, Host, INTERFACE, Net, isolated, mac_text};
 use redoubt_vip_hook::clock;
 use redoubt_vip_hook::core::types::{AddressState, VirtualAddress};
 use redoubt_vip_hook::platform::packet::PacketSocket;

@@ -3,8 +3,8 @@
 use std::path::Path;
 use std::process::Command;
 
-use redoubt_lab::binaries::built;
-use redoubt_lab::scratch::Scratch;
+use redoubt_harness::binaries::built;
+use redoubt_harness::scratch::Scratch;
 
 #[test]
 #[ignore = "emulates a machine for minutes"]

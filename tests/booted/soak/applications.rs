@@ -5,8 +5,8 @@ use std::os::unix::fs::symlink;
 use std::path::PathBuf;
 use std::process::Command;
 
-use redoubt_lab::process::Process;
-use redoubt_lab::{binaries, wait};
+use redoubt_harness::process::Process;
+use redoubt_harness::{binaries, wait};
 
 use crate::interpreters::{node_modules, python, script};
 use crate::machine::LIMIT;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use rand::seq::IndexedRandom;
 use rand::{Rng, RngExt};
-use redoubt_lab::compare::damage::Harm;
+use redoubt_harness::compare::damage::Harm;
 use tokio::time::sleep;
 
 use crate::deploy::CLUSTER;

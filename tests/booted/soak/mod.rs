@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use rand::SeedableRng;
 use rand::rngs::StdRng;
-use redoubt_lab::wait;
+use redoubt_harness::wait;
 
 use self::applications::Applications;
 use self::usage::Usage;

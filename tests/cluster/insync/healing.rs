@@ -5,11 +5,11 @@ mod played_disk;
 
 use std::path::Path;
 
-use redoubt_lab::bench::peers;
-use redoubt_lab::client::{self, LONG_TIMEOUT};
-use redoubt_lab::cluster::{Cluster, LIMIT, Shape, key_in};
-use redoubt_lab::server::Server;
-use redoubt_lab::wait;
+use redoubt_harness::client::{self, LONG_TIMEOUT};
+use redoubt_harness::cluster::{Cluster, LIMIT, Shape, key_in};
+use redoubt_harness::peers;
+use redoubt_harness::server::Server;
+use redoubt_harness::wait;
 
 use super::{ON, member, record, until_whole, value, with_sets};
 

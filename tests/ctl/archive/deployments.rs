@@ -8,9 +8,9 @@ use std::time::{Duration, Instant};
 use nix::sys::signal::Signal;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
-use redoubt_lab::compare::results::Mode;
-use redoubt_lab::compare::rig::{End, Rig};
-use redoubt_lab::{client, wait};
+use redoubt_harness::compare::results::Mode;
+use redoubt_harness::compare::rig::{End, Rig};
+use redoubt_harness::{client, wait};
 use serde_json::{Value, json};
 use tokio::process::{Child, Command};
 

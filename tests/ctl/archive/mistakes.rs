@@ -5,10 +5,10 @@ use std::net::SocketAddr;
 
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
-use redoubt_lab::compare::results::Mode;
-use redoubt_lab::compare::rig::Rig;
-use redoubt_lab::server::ServerSpec;
-use redoubt_lab::{client, wait};
+use redoubt_harness::compare::results::Mode;
+use redoubt_harness::compare::rig::Rig;
+use redoubt_harness::server::ServerSpec;
+use redoubt_harness::{client, wait};
 
 use super::deployments::{Archived, SLOTS, address_of};
 use super::{LIMIT, Vault, moment, to};

@@ -11,9 +11,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
-use redoubt_lab::scratch::Scratch;
-use redoubt_lab::server::{Server, ServerSpec};
-use redoubt_lab::wait;
+use redoubt_harness::scratch::Scratch;
+use redoubt_harness::server::{Server, ServerSpec};
+use redoubt_harness::wait;
 use serde_json::Value;
 use tokio::process::{Child, Command};
 
@@ -142,9 +142,12 @@ impl Vault {
 
     /// Sends commands, with semicolons between them, to the node on one connection.
     async fn say(&self, lines: &str) {
-        let mut link = redoubt_lab::client::connect(self.node.addr(), LIMIT).await.unwrap();
+        let mut link = redoubt_harness::client::connect(self.node.addr(), LIMIT).await.unwrap();
         for line in lines.split(';') {
-            redoubt_lab::client::cmd(&Vec::from_iter(line.split(' '))).exec_async(&mut link).await.unwrap();
+            redoubt_harness::client::cmd(&Vec::from_iter(line.split(' ')))
+                .exec_async(&mut link)
+                .await
+                .unwrap();
         }
     }
 

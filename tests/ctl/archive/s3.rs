@@ -5,10 +5,10 @@ use std::process::Command;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use redoubt_lab::compare::results::Mode;
-use redoubt_lab::netns::isolated;
-use redoubt_lab::tool::output_of;
-use redoubt_lab::wait;
+use redoubt_harness::compare::results::Mode;
+use redoubt_harness::netns::isolated;
+use redoubt_harness::tool::output_of;
+use redoubt_harness::wait;
 use redoubt_net::tls::authority::Authority;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};

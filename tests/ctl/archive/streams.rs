@@ -5,8 +5,8 @@ use std::path::PathBuf;
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use redoubt_lab::server::ServerSpec;
-use redoubt_lab::wait;
+use redoubt_harness::server::ServerSpec;
+use redoubt_harness::wait;
 use tokio::process::Child;
 
 use super::{LIMIT, Vault, files_below, moment, to};

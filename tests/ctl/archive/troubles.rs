@@ -4,10 +4,10 @@ use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
 
-use redoubt_lab::netns::isolated;
-use redoubt_lab::server::ServerSpec;
-use redoubt_lab::tool::output_of;
-use redoubt_lab::wait;
+use redoubt_harness::netns::isolated;
+use redoubt_harness::server::ServerSpec;
+use redoubt_harness::tool::output_of;
+use redoubt_harness::wait;
 
 use super::{LIMIT, SECRET, Vault, files_below, moment, now_ms, to};
 

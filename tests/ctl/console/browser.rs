@@ -1,8 +1,8 @@
 //! The console in Chromium, in both modes. `tests/node/console.js` has the steps.
 
-use redoubt_lab::binaries::{built, find_in_path};
-use redoubt_lab::cluster::Shape;
-use redoubt_lab::server::Server;
+use redoubt_harness::binaries::{built, find_in_path};
+use redoubt_harness::cluster::Shape;
+use redoubt_harness::server::Server;
 use serde_json::json;
 use tokio::process::Command;
 

@@ -6,11 +6,11 @@ use std::io::{Read, Write};
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 
-use redoubt_lab::binaries::{Binaries, built};
-use redoubt_lab::cluster::{Cluster, LIMIT, Shape, key_in};
-use redoubt_lab::deployment::{self, Deployment};
-use redoubt_lab::server::{Server, ServerSpec};
-use redoubt_lab::wait;
+use redoubt_harness::binaries::{Binaries, built};
+use redoubt_harness::cluster::{Cluster, LIMIT, Shape, key_in};
+use redoubt_harness::deployment::{self, Deployment};
+use redoubt_harness::server::{Server, ServerSpec};
+use redoubt_harness::wait;
 use redoubt_net::blocking::Stream;
 use redoubt_net::tls::authority::Authority;
 use redoubt_net::tls::{Certificates, Purpose};
@@ -144,7 +144,7 @@ async fn another_address_takes_tls_or_the_word_of_a_proxy() {
     console.tls = Some(Certificates::load(&settings, Purpose::Client).unwrap());
     console.shows("", &[&entry]).await;
 
-    let port = redoubt_lab::ports::PortLease::take().unwrap();
+    let port = redoubt_harness::ports::PortLease::take().unwrap();
     let address = port.addr().to_string();
     let console =
         Console::of(&node, &["--listen", &address, "--behind-proxy", "--public-name", "ops.example"]).await;

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use redoubt_lab::compare::disks::empty_volume;
+use redoubt_harness::compare::disks::empty_volume;
 
 use super::*;
 

@@ -6,11 +6,11 @@ use std::process::Command;
 use std::time::SystemTime;
 
 use nix::sys::signal::Signal;
-use redoubt_lab::binaries::{self, Binaries};
-use redoubt_lab::deployment::{Deployment, MASTER_NAME, Shape};
-use redoubt_lab::netns::isolated;
-use redoubt_lab::server::ServerSpec;
-use redoubt_lab::tool::output_of;
+use redoubt_harness::binaries::{self, Binaries};
+use redoubt_harness::deployment::{Deployment, MASTER_NAME, Shape};
+use redoubt_harness::netns::isolated;
+use redoubt_harness::server::ServerSpec;
+use redoubt_harness::tool::output_of;
 use redoubt_net::http::Metrics;
 use redoubt_net::tls::authority::Authority;
 

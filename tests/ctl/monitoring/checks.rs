@@ -1,8 +1,8 @@
 //! The health checks of real nodes and Sentinels, and the directives that open their port.
 
-use redoubt_lab::binaries::Binaries;
-use redoubt_lab::client;
-use redoubt_lab::server::ServerSpec;
+use redoubt_harness::binaries::Binaries;
+use redoubt_harness::client;
+use redoubt_harness::server::ServerSpec;
 
 use super::*;
 use crate::{node, scratch};

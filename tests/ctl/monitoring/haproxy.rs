@@ -1,8 +1,8 @@
 //! The shipped `haproxy.cfg` in front of a deployment under Sentinels.
 
-use redoubt_lab::binaries::Binaries;
-use redoubt_lab::client;
-use redoubt_lab::deployment::{Deployment, Shape};
+use redoubt_harness::binaries::Binaries;
+use redoubt_harness::client;
+use redoubt_harness::deployment::{Deployment, Shape};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::*;

@@ -9,11 +9,11 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use redoubt_lab::binaries::find_in_path;
-use redoubt_lab::ports::PortLease;
-use redoubt_lab::process::Process;
-use redoubt_lab::server::Server;
-use redoubt_lab::wait;
+use redoubt_harness::binaries::find_in_path;
+use redoubt_harness::ports::PortLease;
+use redoubt_harness::process::Process;
+use redoubt_harness::server::Server;
+use redoubt_harness::wait;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 /// The limit of every wait. It outlasts a Sentinel's TILT mode, which a stall of the machine can cause.

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::process::Command;
 
-use redoubt_lab::tool::output_of;
+use redoubt_harness::tool::output_of;
 use serde_json::Value;
 
 use super::*;

@@ -2,8 +2,8 @@
 
 use std::slice::from_ref;
 
-use redoubt_lab::cluster::{Cluster, Shape};
-use redoubt_lab::server::Server;
+use redoubt_harness::cluster::{Cluster, Shape};
+use redoubt_harness::server::Server;
 
 use super::{
     FAILURE_TIMEOUT_MS, Moving, SWITCH, alone, assert_equal, cluster, command, data, move_to, peer, send,
@@ -43,7 +43,7 @@ async fn fill(source: &Server) {
 /// Writes whose form in the stream needs care.
 async fn change(source: &Server) {
     let payload: Vec<u8> = source.ask(&["DUMP", "timed"]).await.unwrap();
-    let mut link = redoubt_lab::client::connect(source.addr(), super::LIMIT).await.unwrap();
+    let mut link = redoubt_harness::client::connect(source.addr(), super::LIMIT).await.unwrap();
     redis::cmd("RESTORE").arg("restored").arg(500_000).arg(payload).exec_async(&mut link).await.unwrap();
     source.ask::<String>(&["FUNCTION", "LOAD", &library("second")]).await.unwrap();
     let lines = format!(
@@ -61,7 +61,7 @@ async fn restore_long(source: &Server) {
     let pairs: String = (0..5).map(|at| format!(" {at} {}", "z".repeat(900_000))).collect();
     send(source, &format!("CONFIG SET rdbcompression no; HSET wide{pairs}; HEXPIRE wide 900 FIELDS 1 3"))
         .await;
-    let mut link = redoubt_lab::client::connect(source.addr(), super::LIMIT).await.unwrap();
+    let mut link = redoubt_harness::client::connect(source.addr(), super::LIMIT).await.unwrap();
     let payload: Vec<u8> = super::ask(&mut link, &["DUMP", "wide"]).await;
     assert!(payload.len() > 4 << 20);
     let mut restore = redis::cmd("RESTORE");
@@ -256,7 +256,7 @@ async fn with_peers_memory_depends_neither_on_the_keys_nor_on_a_large_value() {
     let (scratch, shards) = (scratch(), cluster(&peer("valkey-9.1"), 1, 0).await);
     let source = alone(&scratch, "source", &peer("redis-8.8"), &["enable-debug-command yes"]).await;
     let keys = crate::repeats::count("REDOUBT_MOVE_KEYS", 1_000_000, 2_000_000);
-    let mut link = redoubt_lab::client::connect(source.addr(), super::LIMIT).await.unwrap();
+    let mut link = redoubt_harness::client::connect(source.addr(), super::LIMIT).await.unwrap();
     super::ask::<()>(&mut link, &["DEBUG", "POPULATE", &keys.to_string(), "key", "100"]).await;
     let add = "local part = string.rep('x', 2^20) for at = 1, 64 do redis.call('HSET', KEYS[1], ARGV[1] .. at, part) end";
     for part in 0..16 {

@@ -5,7 +5,7 @@ use std::process::Stdio;
 use std::slice::from_ref;
 
 use nix::sys::signal::{Signal, kill};
-use redoubt_lab::server::Server;
+use redoubt_harness::server::Server;
 use tokio::io::AsyncWriteExt;
 
 use super::{LIMIT, Moving, SWITCH, alone, asking_command, assert_equal, data, move_to, pair, send};
@@ -73,7 +73,7 @@ async fn a_hold_that_runs_out_in_the_last_step_gets_no_ok() {
         let info = target[0].info("replication").await.unwrap();
         info.get("slave0").filter(|it| it.contains("state=online")).map(drop).ok_or("not online")
     };
-    redoubt_lab::wait::calmly_until("the replica is online", LIMIT, is_online).await.unwrap();
+    redoubt_harness::wait::calmly_until("the replica is online", LIMIT, is_online).await.unwrap();
     send(&source, "SET a 1").await;
     // The cut-over waits twice for this replica, each time for two seconds.
     send(&target[0], "CONFIG SET repl-timeout 3600").await;

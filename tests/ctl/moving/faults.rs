@@ -2,9 +2,9 @@
 
 use std::slice::from_ref;
 
-use redoubt_lab::binaries::Binaries;
-use redoubt_lab::server::ServerSpec;
-use redoubt_lab::wait;
+use redoubt_harness::binaries::Binaries;
+use redoubt_harness::server::ServerSpec;
+use redoubt_harness::wait;
 
 use super::{
     FOLLOWING, LIMIT, Moving, SWITCH, alone, assert_equal, cluster, data, move_to, pair, peer, send,

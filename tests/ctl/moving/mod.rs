@@ -16,12 +16,12 @@ use std::time::Duration;
 
 use redis::Value;
 use redis::aio::MultiplexedConnection;
-use redoubt_lab::bench::peers;
-use redoubt_lab::client::{self, LONG_TIMEOUT};
-use redoubt_lab::cluster::{Cluster, Shape};
-use redoubt_lab::scratch::Scratch;
-use redoubt_lab::server::{Server, ServerSpec};
-use redoubt_lab::wait;
+use redoubt_harness::client::{self, LONG_TIMEOUT};
+use redoubt_harness::cluster::{Cluster, Shape};
+use redoubt_harness::peers;
+use redoubt_harness::scratch::Scratch;
+use redoubt_harness::server::{Server, ServerSpec};
+use redoubt_harness::wait;
 use tokio::io::{AsyncBufReadExt, BufReader, Lines};
 use tokio::net::unix::pipe;
 use tokio::process::Child;

@@ -47,7 +47,7 @@ async fn the_stream_of_redis_8_10_is_moved() {
     until_reply(&target, "HGET user:3 name", "Eve").await;
     let mut pass_on = async |lines: &str| {
         for line in lines.split(';') {
-            let command = redoubt_lab::client::cmd(&Vec::from_iter(line.split(' '))).get_packed_command();
+            let command = redoubt_harness::client::cmd(&Vec::from_iter(line.split(' '))).get_packed_command();
             link.write_all(&command).await.unwrap();
         }
     };

@@ -1,7 +1,7 @@
 //! Scripts from SCRIPT LOAD, which the verbs carry as they do function libraries.
 
-use redoubt_lab::server::Server;
-use redoubt_lab::wait;
+use redoubt_harness::server::Server;
+use redoubt_harness::wait;
 
 use super::{LIMIT, Moving, SWITCH, alone, cluster, move_to, pair, send, until_reply};
 use crate::{ctl, node, scratch};

@@ -7,11 +7,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use redoubt_lab::binaries::Binaries;
-use redoubt_lab::cluster::Cluster;
-use redoubt_lab::deployment::{Deployment, Shape};
-use redoubt_lab::server::Server;
-use redoubt_lab::{client, wait};
+use redoubt_harness::binaries::Binaries;
+use redoubt_harness::cluster::Cluster;
+use redoubt_harness::deployment::{Deployment, Shape};
+use redoubt_harness::server::Server;
+use redoubt_harness::{client, wait};
 
 use super::{
     FAILURE_TIMEOUT_MS, FOLLOWING, LIMIT, Moving, SWITCH, assert_equal, cluster, move_to, peer, snapshots,

@@ -2,9 +2,9 @@
 
 use std::time::{Duration, Instant};
 
-use redoubt_lab::cluster::{Cluster, Shape, key_in};
-use redoubt_lab::server::Server;
-use redoubt_lab::wait;
+use redoubt_harness::cluster::{Cluster, Shape, key_in};
+use redoubt_harness::server::Server;
+use redoubt_harness::wait;
 
 use super::{LIMIT, Moving, alone, send, snapshots, until_reply};
 use crate::{node, scratch, under_sentinels};

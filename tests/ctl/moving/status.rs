@@ -1,7 +1,7 @@
 //! The findings of `status` on both sides of a move. The tests also obey their advice.
 
-use redoubt_lab::server::Server;
-use redoubt_lab::wait;
+use redoubt_harness::server::Server;
+use redoubt_harness::wait;
 use serde_json::Value;
 
 use super::{LIMIT, Moving, SWITCH, alone, move_to, pair, send, until_reply};

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use redoubt_lab::netns::CLIENTS_VIP;
+use redoubt_harness::netns::CLIENTS_VIP;
 use serde_json::Value;
 
 use super::rounds::{Round, until};
@@ -72,7 +72,9 @@ impl Site {
     /// Requires that the certificate at the virtual IP names that address, which libraries check besides its authority.
     pub fn check_certificate(&self) {
         until("the certificate names the virtual IP", || {
-            let Ok(stream) = redoubt_lab::client::open(VIRTUAL, Duration::from_secs(2)) else { return false };
+            let Ok(stream) = redoubt_harness::client::open(VIRTUAL, Duration::from_secs(2)) else {
+                return false;
+            };
             stream.peer_certificate().is_none_or(|certificate| certificate.addresses.contains(&CLIENTS_VIP))
         });
     }

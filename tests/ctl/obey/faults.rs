@@ -9,9 +9,9 @@ use std::time::{Duration, Instant};
 use nix::sys::signal::Signal;
 use rand::RngExt;
 use rand::seq::{IndexedRandom, SliceRandom};
-use redoubt_lab::client::info_fields;
-use redoubt_lab::compare::disks::Health;
-use redoubt_lab::tool::output_of;
+use redoubt_harness::client::info_fields;
+use redoubt_harness::compare::disks::Health;
+use redoubt_harness::tool::output_of;
 
 use super::address::Hindrance;
 use super::ledger::BACKUPS;

@@ -9,8 +9,8 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
-use redoubt_lab::client::Blocking;
-use redoubt_lab::compare::disks::files_under;
+use redoubt_harness::client::Blocking;
+use redoubt_harness::compare::disks::files_under;
 
 use super::rounds::until;
 use super::site::{Layout, Site, VIRTUAL};

@@ -9,8 +9,8 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use redis::{FromRedisValue, RedisResult};
-use redoubt_lab::compare::disks::files_under;
-use redoubt_lab::logins::{Login, User};
+use redoubt_harness::compare::disks::files_under;
+use redoubt_harness::logins::{Login, User};
 use serde_json::Value;
 
 use super::ledger::connect;

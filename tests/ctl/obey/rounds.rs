@@ -10,8 +10,8 @@ use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
-use redoubt_lab::netns::isolating_prefix;
-use redoubt_lab::server::Location;
+use redoubt_harness::netns::isolating_prefix;
+use redoubt_harness::server::Location;
 
 use super::ledger::Ledger;
 use super::site::{Layout, Return, Site};

@@ -10,14 +10,14 @@ use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
 
-use redoubt_lab::binaries::{self, Binaries};
-use redoubt_lab::compare::disks::Health;
-use redoubt_lab::compare::hosts::{Hosts, agent_dir};
-use redoubt_lab::compare::init::{CONFIGURATION, OUTPUT, STATE, agent_config, copy_files};
-use redoubt_lab::logins::{self, Registered};
-use redoubt_lab::netns::{CLIENTS_VIP, Net};
-use redoubt_lab::process::Process;
-use redoubt_lab::tool::output_of;
+use redoubt_harness::binaries::{self, Binaries};
+use redoubt_harness::compare::disks::Health;
+use redoubt_harness::compare::hosts::{Hosts, agent_dir};
+use redoubt_harness::compare::init::{CONFIGURATION, OUTPUT, STATE, agent_config, copy_files};
+use redoubt_harness::logins::{self, Registered};
+use redoubt_harness::netns::{CLIENTS_VIP, Net};
+use redoubt_harness::process::Process;
+use redoubt_harness::tool::output_of;
 
 use super::address::Hindrance;
 use crate::Run;

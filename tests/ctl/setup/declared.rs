@@ -316,7 +316,7 @@ fn with_netns_data_on_a_new_volume_found_a_deployment_only_as_a_restore() {
             assert_eq!(site.switch_to(1).await, "1");
             let backups = site.out().with_file_name("backups");
             site.until(&format!("backup {}", backups.display()), 0, "").await;
-            let files = redoubt_lab::compare::disks::files_under(&backups).unwrap();
+            let files = redoubt_harness::compare::disks::files_under(&backups).unwrap();
             let data = fs::read(files.iter().find(|file| file.extension() == Some("rdb".as_ref())).unwrap())
                 .unwrap();
             let snapshot = site.volume(1).join(NODE).join("dump.rdb");

@@ -4,7 +4,7 @@ use std::fs;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use redoubt_lab::process::Process;
+use redoubt_harness::process::Process;
 
 use super::{DESK, Site, new_folder, on_a_site};
 use crate::large::{alone, fill, tell};

@@ -9,8 +9,8 @@ use std::process::Command;
 use std::time::Duration;
 
 use nix::sys::signal::Signal;
-use redoubt_lab::process::Process;
-use redoubt_lab::{binaries, wait};
+use redoubt_harness::process::Process;
+use redoubt_harness::{binaries, wait};
 
 use super::{DESK, LIMIT, Site, on_a_site};
 use crate::interpreters;

@@ -3,7 +3,7 @@
 use std::process::Command;
 
 use rand::distr::{Alphanumeric, SampleString};
-use redoubt_lab::wait;
+use redoubt_harness::wait;
 
 use super::{LIMIT, Site, on_a_site};
 

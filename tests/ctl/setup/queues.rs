@@ -5,7 +5,7 @@
 use std::fs;
 
 use nix::sys::signal::Signal;
-use redoubt_lab::wait;
+use redoubt_harness::wait;
 
 use super::libraries::{Application, Running, all_go_on, host_of, master, set_up};
 use super::{LIMIT, Site, on_a_site};

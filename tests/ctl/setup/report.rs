@@ -1,6 +1,6 @@
 //! Tests of the report that `init` prints after it has written or changed a folder.
 
-use redoubt_lab::scratch::Scratch;
+use redoubt_harness::scratch::Scratch;
 
 use crate::{Run, program, run, scratch};
 

@@ -3,8 +3,8 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use redoubt_lab::process::Process;
-use redoubt_lab::{binaries, wait};
+use redoubt_harness::process::Process;
+use redoubt_harness::{binaries, wait};
 
 use super::{LIMIT, Site, new_folder, on_a_site};
 use crate::run;

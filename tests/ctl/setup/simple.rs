@@ -2,8 +2,8 @@
 
 use std::fs;
 
-use redoubt_lab::server::ServerSpec;
-use redoubt_lab::wait;
+use redoubt_harness::server::ServerSpec;
+use redoubt_harness::wait;
 
 use super::{LIMIT, Site, on_a_site};
 use crate::site::TAGS;

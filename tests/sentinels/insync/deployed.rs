@@ -1,9 +1,9 @@
 //! Two nodes and three Sentinels, through what an operator does and meets.
 
-use redoubt_lab::binaries::Binaries;
-use redoubt_lab::deployment::{Deployment, Shape};
-use redoubt_lab::scratch::Scratch;
-use redoubt_lab::server::ServerSpec;
+use redoubt_harness::binaries::Binaries;
+use redoubt_harness::deployment::{Deployment, Shape};
+use redoubt_harness::scratch::Scratch;
+use redoubt_harness::server::ServerSpec;
 
 use super::{LIMIT, answers, field, logs, refuses, say, shows};
 
@@ -99,7 +99,7 @@ async fn a_replica_that_syncs_each_write_joins_only_when_a_kill_would_not_cost_i
         let info = replica.info("persistence").await.unwrap();
         if info["aof_rewrite_in_progress"] == "1" { Ok(()) } else { Err("no rewrite") }
     };
-    redoubt_lab::wait::until("the base is begun", LIMIT, writes_base).await.unwrap();
+    redoubt_harness::wait::until("the base is begun", LIMIT, writes_base).await.unwrap();
     let copy = field(replica, "insync_copy").await;
     assert_ne!(copy, old);
     shows(master, "insync_replicas", "0").await;

@@ -4,9 +4,9 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use redoubt_lab::binaries::Binaries;
-use redoubt_lab::scratch::Scratch;
-use redoubt_lab::server::ServerSpec;
+use redoubt_harness::binaries::Binaries;
+use redoubt_harness::scratch::Scratch;
+use redoubt_harness::server::ServerSpec;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpStream};

@@ -8,8 +8,8 @@ mod restarted;
 
 use std::time::Duration;
 
-use redoubt_lab::server::Server;
-use redoubt_lab::wait;
+use redoubt_harness::server::Server;
+use redoubt_harness::wait;
 
 const LIMIT: Duration = Duration::from_secs(30);
 

@@ -1,6 +1,6 @@
 //! Replies that carry removed data wait for their fate. The test acts as the Sentinels.
 
-use redoubt_lab::server::Server;
+use redoubt_harness::server::Server;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 
@@ -95,7 +95,7 @@ async fn a_job_is_handed_out_only_when_the_successors_set_is_large_enough() {
         let wanted = field(&replica, "insync_wanted").await;
         if copies.iter().all(|copy| wanted.contains(copy)) { Ok(()) } else { Err(wanted) }
     };
-    redoubt_lab::wait::until("the former master may join", super::LIMIT, wishes).await.unwrap();
+    redoubt_harness::wait::until("the former master may join", super::LIMIT, wishes).await.unwrap();
     assert!(worker.try_read(&mut [0]).is_err(), "the pop has only one copy in a set");
     appoint(3, &[&replica, &master], "1,1,0").await;
     assert_eq!(words(worker).await, "$1 a");

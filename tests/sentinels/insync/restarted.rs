@@ -1,9 +1,9 @@
 //! A master that restarts before the member of its set, on the simulator's clock.
 
 use redoubt_insync::{Settings, Sickness};
-use redoubt_lab::sim::plan::Plan;
-use redoubt_lab::sim::time::SECOND;
-use redoubt_lab::sim::world::World;
+use redoubt_sim::plan::Plan;
+use redoubt_sim::time::SECOND;
+use redoubt_sim::world::World;
 
 const MASTER: usize = 0;
 const MEMBER: usize = 1;

@@ -19,13 +19,13 @@ mod stranded;
 mod zones;
 
 use redoubt_insync::{Mistake, Settings, Sickness, State, Step};
-use redoubt_lab::sim::checks::Rule;
-use redoubt_lab::sim::insync::Disk;
-use redoubt_lab::sim::node::Life;
-use redoubt_lab::sim::plan::{Flaw, Kind, Plan, SentinelMistake};
-use redoubt_lab::sim::time::{MS, SECOND, Us};
-use redoubt_lab::sim::world::World;
 use redoubt_planted::Planted;
+use redoubt_sim::checks::Rule;
+use redoubt_sim::insync::Disk;
+use redoubt_sim::node::Life;
+use redoubt_sim::plan::{Flaw, Kind, Plan, SentinelMistake};
+use redoubt_sim::time::{MS, SECOND, Us};
+use redoubt_sim::world::World;
 
 /// The indices of the nodes; A begins as the master. The hosts of the Sentinels are 0, 1 and 2.
 const A: usize = 0;

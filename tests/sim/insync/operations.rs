@@ -1,6 +1,6 @@
 //! Turning the in-sync set on and off, changing Sentinels, and planned restarts.
 
-use redoubt_lab::sim::brain::Brain;
+use redoubt_sim::brain::Brain;
 
 use super::*;
 

@@ -1,7 +1,7 @@
 //! Hosts that cannot hold the virtual IP. The stories play the agents' reports.
 
-use redoubt_lab::sim::checks::Violation;
-use redoubt_lab::sim::node::NODE_PORT;
+use redoubt_sim::checks::Violation;
+use redoubt_sim::node::NODE_PORT;
 
 use super::*;
 
