@@ -100,27 +100,10 @@ enum BenchVerb {
     ///
     /// All libraries write during the same failover. One that is not installed is named and left out.
     Clients(cli::bench_clients::ClientsArgs),
-    /// Which acknowledged writes are lost in partitions, kills and hangs, with an in-sync set and without.
-    ///
-    /// All experiments take hours one by one; the rounds mostly wait, so give --jobs 8 for each core. Exit status 3: a
-    /// round with an in-sync set was not linearizable, or did not recover.
-    Loss(cli::bench_loss::LossArgs),
-    /// What clients notice of planned restarts of their master.
-    ///
-    /// Exit status 3: Redoubt lost a write, or a client saw more than a reconnect; with --rolling also a full
-    /// synchronisation, an outage, or a master that ended without a successor.
-    Restarts(cli::bench_restarts::RestartsArgs),
-    /// What waiting for the in-sync set costs in throughput and latency.
-    Insync(cli::bench_insync::InsyncArgs),
     /// What the deployment of `redoubtctl init` serves, beside systems that replicate asynchronously.
     ///
     /// All run with the same files, as far as they know the directives: TLS, passwords and append-only files.
     Throughput(cli::bench_throughput::ThroughputArgs),
-    /// How long a restart, a full synchronisation, a rewrite and a backup take with millions of keys.
-    ///
-    /// All systems run the files of `redoubtctl init` under Sentinels, and take turns. The others also get
-    /// `repl-diskless-load on-empty-db`. A replica is copied and restarted, and the master rewrites its append-only file.
-    Size(cli::bench_size::SizeArgs),
     /// What a node of a large cluster costs: connections, traffic, processor time, and syncs in a restart of all.
     ///
     /// The systems run the files of `redoubtctl init`, one after the other. Needs `ss` and a C compiler. The syncs leave
@@ -136,34 +119,17 @@ enum BenchVerb {
     Archive(cli::bench_archive::ArchiveArgs),
     /// How long the undo of a recent FLUSHALL takes from a slow bucket, with a day's archive and with a year's.
     Undo(cli::bench_undo::UndoArgs),
-    /// How long slots take to move between two masters of a cluster, and what clients notice.
-    Reshard(cli::bench_reshard::ReshardArgs),
     /// How long a client that knows a virtual address cannot write when the master's host fails, and for how long two
     /// hosts answer for the address.
     ///
     /// Hosts and client are network namespaces that this process makes; nothing it does reaches the machine's network.
     Vip(cli::bench_vip::VipArgs),
-    /// What watching many masters costs one Sentinel, and how soon it sees that one of them hangs.
-    ///
-    /// Masters and replicas are played by this process, on a loopback port each, since hundreds of real ones
-    /// would leave no processor time to measure in: they answer what a Sentinel asks, and hold no data.
-    Watch(cli::bench_watch::WatchArgs),
     /// Processor time per request, throughput and latency, one core for the server.
     Speed(cli::bench_speed::SpeedArgs),
     /// Bytes that a small key costs.
     Memory(cli::bench_memory::MemoryArgs),
-    /// The longest turns of a server while its table grows and shrinks, in processor time.
-    Pauses(cli::bench_pauses::PausesArgs),
     /// What one client notices while the server saves its dataset, and what memory the save takes.
     Saves(cli::bench_saves::SavesArgs),
-    /// How long an empty replica takes to copy two million small keys.
-    Sync(cli::bench_sync::SyncArgs),
-    /// How long `redoubtctl move` and `verify` take beside Redis's own full synchronisation, and in how much memory.
-    Move(cli::bench_move::MoveArgs),
-    /// What an idle TLS connection costs, and whether a storm of handshakes makes a master look down.
-    ///
-    /// The memory is measured for every server, the storms for the first. Exit status 3: a storm caused a failover.
-    Tls(cli::bench_tls::TlsArgs),
 }
 
 impl Verb {
@@ -171,11 +137,8 @@ impl Verb {
     fn obstacle_to_tls(&self) -> Option<&'static str> {
         match self {
             Verb::Bench(BenchVerb::Clients(_)) => Some("`bench clients` has TLS only with --init"),
-            Verb::Bench(BenchVerb::Watch(_)) => Some("the masters that `bench watch` plays do not encrypt"),
-            Verb::Bench(BenchVerb::Move(_)) => Some("`bench move` gives redoubtctl no certificates"),
             Verb::Bench(
                 BenchVerb::Throughput(_)
-                | BenchVerb::Size(_)
                 | BenchVerb::Scale(_)
                 | BenchVerb::Groups(_)
                 | BenchVerb::Standby(_)
@@ -226,12 +189,8 @@ fn main() -> ExitCode {
 
 async fn run(cli: Cli) -> Result<()> {
     let uses_tls = match cli.verb {
-        Verb::Bench(BenchVerb::Tls(_)) => true,
         // The rounds of these verbs are separate processes, which keep their certificates in the run's folder.
-        Verb::Compare(_)
-        | Verb::Bench(
-            BenchVerb::Loss(_) | BenchVerb::Restarts(_) | BenchVerb::Failover(_) | BenchVerb::Vip(_),
-        ) => false,
+        Verb::Compare(_) | Verb::Bench(BenchVerb::Failover(_) | BenchVerb::Vip(_)) => false,
         _ => cli.tls,
     };
     let certificates = uses_tls.then(|| Scratch::new(false)).transpose()?;
@@ -248,23 +207,13 @@ async fn dispatch(verb: Verb) -> Result<()> {
         Verb::Bench(BenchVerb::Clients(args)) => cli::bench_clients::run(args).await,
         Verb::Bench(BenchVerb::Failover(args)) => cli::bench_failover::run(args).await,
         Verb::Bench(BenchVerb::Vip(args)) => cli::bench_vip::run(args).await,
-        Verb::Bench(BenchVerb::Watch(args)) => cli::bench_watch::run(args).await,
         Verb::Bench(BenchVerb::Speed(args)) => cli::bench_speed::run(args).await,
         Verb::Bench(BenchVerb::Memory(args)) => cli::bench_memory::run(args).await,
-        Verb::Bench(BenchVerb::Pauses(args)) => cli::bench_pauses::run(args).await,
         Verb::Bench(BenchVerb::Saves(args)) => cli::bench_saves::run(args).await,
-        Verb::Bench(BenchVerb::Sync(args)) => cli::bench_sync::run(args).await,
-        Verb::Bench(BenchVerb::Move(args)) => cli::bench_move::run(args).await,
-        Verb::Bench(BenchVerb::Tls(args)) => cli::bench_tls::run(args).await,
-        Verb::Bench(BenchVerb::Reshard(args)) => cli::bench_reshard::run(args).await,
         Verb::Report { folder } => report::write_again(&folder).map(|summary| print!("{summary}")),
-        Verb::Bench(BenchVerb::Loss(args)) => cli::bench_loss::run(args).await,
-        Verb::Bench(BenchVerb::Restarts(args)) => cli::bench_restarts::run(args).await,
-        Verb::Bench(BenchVerb::Insync(args)) => cli::bench_insync::run(args).await,
         Verb::Bench(BenchVerb::Throughput(args)) => cli::bench_throughput::run(args).await,
         Verb::Bench(BenchVerb::Archive(args)) => cli::bench_archive::run(args).await,
         Verb::Bench(BenchVerb::Undo(args)) => cli::bench_undo::run(args).await,
-        Verb::Bench(BenchVerb::Size(args)) => cli::bench_size::run(args).await,
         Verb::Bench(BenchVerb::Scale(args)) => cli::bench_scale::run(args).await,
         Verb::Bench(BenchVerb::Groups(args)) => cli::bench_groups::run(args).await,
         Verb::Bench(BenchVerb::Standby(args)) => cli::bench_standby::run(args).await,

@@ -1,15 +1,15 @@
-//! `redoubt-lab compare` and the benchmarks that are made of its rounds, as a user types them.
+//! `redoubt-lab compare` as a user types it, and what its scenarios show of the servers.
 
 use std::process::Stdio;
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use redoubt_harness::cluster::LIMIT;
-use redoubt_harness::compare::results::Comparison;
+use redoubt_harness::compare::results::{Comparison, Round};
+use redoubt_harness::history::History;
 use redoubt_harness::scratch::Scratch;
 use redoubt_harness::wait;
 use serde::de::DeserializeOwned;
-use serde_json::Value;
 
 use crate::lab::{ends, lab};
 
@@ -214,11 +214,14 @@ async fn with_netns_nothing_outlives_a_lab_that_is_killed() {
 
 #[test]
 fn with_netns_a_partition_loses_writes_unless_there_is_an_in_sync_set() {
-    let line = "bench loss --experiment published --target-sync-replicas 0,2 --rounds 1 --cut-ms 4000 --jobs 2 --out run";
-    let rows: Value = results(&crate::scratch(), line);
-    let [without, with] = [0, 1].map(|row| &rows[row]["rounds"][0]["findings"]);
-    assert!(without["lost"].as_u64() > Some(0), "{without}");
-    assert!(with["lost"] == 0 && with["acknowledged"].as_u64() > Some(0), "{with}");
+    let published = include_str!("../../configs/lab/published.yaml");
+    let shorter = published.replace("for-ms: 30000", "for-ms: 4000").replace("35000", "9000");
+    let line = "compare --scenario own.yaml --target-sync-replicas 0,2 --rounds 1 --jobs 2 --out run";
+    let comparison: Comparison = results(&with_scenario(&(shorter + "idle-ms: 0")), line);
+    let [without, with] = [0, 1].map(|series| &comparison.series[series].rounds[0]);
+    assert!(without.findings.lost > 0, "{:?}", without.findings);
+    assert_eq!((&with.not_recovered, with.findings.lost, with.findings.keys_not_linearizable), (&None, 0, 0));
+    assert!(with.findings.acknowledged > 0);
 }
 
 #[test]
@@ -234,39 +237,52 @@ fn a_reshard_moves_slots_under_load_and_a_drawn_fault_spares_the_last_copy() {
     assert!(round.events.iter().any(|event| event.text.contains("no copy of the data can be spared")));
 }
 
-#[test]
-fn with_netns_planned_restarts_cost_every_kind_of_client_a_reconnect_at_most() {
-    let rows: [Value; 3] = results(&crate::scratch(), "bench restarts --restarts 2 --jobs 1 --out run");
-    for row in rows {
-        assert!(row["lost"] == 0 && row["pauses_ms"][1].as_f64() > Some(0.0), "{row}");
+/// Requires that clients have lost nothing, and have seen neither a timeout nor an error of a server.
+fn costs_a_reconnect_at_most(scratch: &Scratch, round: &Round) {
+    let (findings, folder) = (&round.findings, &round.folder);
+    assert_eq!((&round.not_recovered, findings.lost), (&None, 0), "{folder}");
+    assert!(findings.acknowledged > 0, "{folder}");
+    let history = History::load(&scratch.path().join(format!("run/{folder}/history-1.jsonl"))).unwrap();
+    for error in history.requests.iter().filter_map(|request| request.error.as_ref()) {
+        // The history records an error reply by its code, and any other error by the client library's message.
+        // READONLY is the former master's answer before it closes a connection.
+        let is_reply = error.bytes().all(|byte| byte.is_ascii_uppercase()) && error != "READONLY";
+        assert!(!is_reply && !error.contains("timed out"), "{folder}: {error}");
     }
 }
 
 #[test]
-fn the_cost_of_the_in_sync_set_is_measured_beside_asynchronous_replication() {
-    let scratch = crate::scratch();
-    scratch.subdir("run").unwrap();
-    for mode in ["sentinel", "cluster"] {
-        let line =
-            "bench insync --rounds 1 --duration-ms 100 --down-after-ms 2000 --json run/results.json --mode";
-        let [round]: [[Value; 2]; 1] = results(&scratch, &format!("{line} {mode}"));
-        for (target, sample) in round.iter().enumerate() {
-            assert!(
-                sample["target_sync_replicas"] == target && sample["per_second"].as_f64() > Some(0.0),
-                "{sample}"
-            );
-        }
+fn with_netns_planned_restarts_cost_every_kind_of_client_a_reconnect_at_most() {
+    for deployment in [
+        "modes: sentinel",
+        "modes: cluster",
+        "modes: sentinel, sentinel: {clients: [{kind: virtual-address, count: 4}]}",
+    ] {
+        // A master serves for longer than down-after before its restart, so that it does not seem to flap.
+        let scratch = with_scenario(&format!(
+            "{{{deployment}, idle-ms: 0, duration-ms: 1400, repeat: 2, load: {{rate: 1000, timeout-ms: 2000}},
+              faults: [{{do: restart, target: master, at-ms: 1200, for-ms: 0}}]}}"
+        ));
+        let comparison: Comparison = results(&scratch, COMPARE);
+        let round = &comparison.series[0].rounds[0];
+        assert_eq!(round.faults.len(), 2, "{deployment}");
+        costs_a_reconnect_at_most(&scratch, round);
     }
 }
 
 #[test]
 fn hosts_that_restart_in_turn_cause_no_full_synchronisation_no_outage_and_no_loss() {
-    let line = "bench restarts --rolling --restarts 1 --clients sentinel,cluster --jobs 2 --out run";
-    let rows: [Value; 4] = results(&crate::scratch(), line);
-    for row in rows {
-        assert!(row["restarts"] == 1 && row["acknowledged"].as_u64() > Some(0), "{row}");
-        for figure in ["lost", "full_syncs", "down_reports", "failed_handovers"] {
-            assert_eq!(row[figure], 0, "{row}");
+    for is_idle in [false, true] {
+        let rolling = include_str!("../../configs/lab/rolling-restart.yaml");
+        let once = rolling.replace("for-ms: 200}", &format!("for-ms: 200, times: 1, idle: {is_idle}}}"));
+        assert_ne!(once, rolling);
+        let scratch = with_scenario(&(once + "idle-ms: 0"));
+        let comparison: Comparison = results(&scratch, COMPARE);
+        assert_eq!(comparison.series.len(), 2);
+        for round in comparison.series.iter().map(|series| &series.rounds[0]) {
+            costs_a_reconnect_at_most(&scratch, round);
+            let harm = (round.full_syncs(), round.down_reports(), round.failed_handovers());
+            assert_eq!((round.faults.len(), harm), (1, (0, 0, 0)), "{}", round.folder);
         }
     }
 }

@@ -77,17 +77,6 @@ async fn up_names_a_port_that_serves_until_the_lab_is_killed() {
 }
 
 #[test]
-fn a_reshard_under_load_only_redirects() {
-    let scratch = crate::scratch();
-    ends(0, &mut lab(&scratch, "bench reshard --keys 5000 --rate 1000 --replicas 1 --rounds 1 --json moves"));
-    let moves: Value = serde_json::from_slice(&std::fs::read(scratch.path().join("moves")).unwrap()).unwrap();
-    let noticed = &moves[1]["noticed"];
-    assert_eq!(moves[1]["way"], "atomic");
-    assert!(noticed["redirected"].as_u64() > Some(0), "{noticed}");
-    assert!(noticed["errors"] == 0 && noticed["not_linearizable"] == 0, "{noticed}");
-}
-
-#[test]
 fn everyday_work_is_measured_with_workers_subscribers_a_replica_and_tls() {
     let scratch = crate::scratch();
     let rows = "xadd-16,transaction,script,job-queue,publish-16,replica,tls-set-16";

@@ -47,18 +47,6 @@ fn a_dataset_reaches_all_shards_and_slow_disks_delay_each_sync() {
 }
 
 #[test]
-fn with_redis_server_the_work_that_grows_with_the_data_is_measured_beside_a_peer() {
-    let scratch = crate::scratch();
-    scratch.subdir("run").unwrap();
-    let peer = redoubt_harness::binaries::Binaries::redis().unwrap().node;
-    let line = "bench size --keys 2000 --rate 200 --rounds 1 --json run/results.json";
-    let samples: Vec<Value> = results(&scratch, &format!("{line} --also redis={}", peer.display()));
-    assert_eq!(samples.len(), 12);
-    let mut times = samples.iter().filter(|sample| !sample["figure"].as_str().unwrap().starts_with("p99.9"));
-    assert!(times.all(|sample| sample["ms"].as_f64() > Some(0.0)), "{samples:?}");
-}
-
-#[test]
 fn all_masters_of_a_cluster_with_several_shards_on_each_host_fail_over() {
     let (_scratch, [round]) = rounds(
         "{modes: cluster, init: true, init-options: --no-tls, cluster: {masters: 6, hosts: 3}, idle-ms: 0,

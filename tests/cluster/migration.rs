@@ -12,8 +12,11 @@ use std::time::{Duration, Instant};
 
 use redoubt_harness::binaries::Binaries;
 use redoubt_harness::client::{self, LONG_TIMEOUT};
+use redoubt_harness::cluster::reshard::Way;
 use redoubt_harness::cluster::{Cluster, LIMIT, Shape};
+use redoubt_harness::history::check;
 use redoubt_harness::server::Server;
+use redoubt_harness::traffic::{Profile, Traffic};
 use redoubt_harness::wait;
 
 use crate::typing::load_library;
@@ -344,4 +347,20 @@ async fn an_import_that_cannot_fit_does_not_empty_a_cache() {
     begin(&cluster, 0, 1).await;
     assert!(reaches(source, "failed").await["message"].contains("OOM"));
     assert!(ask::<usize>(target, "DBSIZE").await > 2000);
+}
+
+#[tokio::test]
+async fn a_reshard_under_load_only_redirects() {
+    let shape = Shape::of(&crate::node(), 2, 1).line("cluster-allow-replica-migration no");
+    let cluster = Cluster::start(&Shape { node_timeout_ms: 5_000, ..shape }, crate::scratch()).await.unwrap();
+    let profile = Profile { rate: 1_000, timeout: Duration::from_secs(10), ..Profile::default() };
+    let traffic = Traffic::start(&cluster, profile).await.unwrap();
+    traffic.advances(1_000).await.unwrap();
+    cluster.reshard(0, 1, 8_192, Way::Atomic).await.unwrap();
+    traffic.advances(300).await.unwrap();
+    let history = traffic.finish(&cluster).await.unwrap();
+    assert!(history.requests.iter().any(|request| request.redirected));
+    assert_eq!(history.requests.iter().find_map(|request| request.error.as_ref()), None);
+    let findings = check(&history);
+    assert!(findings.is_clean(), "{findings}");
 }

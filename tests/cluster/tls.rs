@@ -11,7 +11,6 @@ use redoubt_harness::failover::Fault;
 use redoubt_harness::history::check;
 use redoubt_harness::traffic::{Profile, Traffic};
 use redoubt_harness::{binaries, tls};
-use serde_json::Value;
 
 use crate::lab::{ends, lab};
 use crate::scratch;
@@ -48,6 +47,17 @@ fn a_master_is_replaced_and_strangers_get_nothing() {
         tell(master, "CONFIG SET tls-auth-clients no").await;
         let bus = SocketAddr::new(master.addr().ip(), master.port() + 10_000);
         only_members_get(tls, bus, (&bus_ping(), "RCmb"));
+    });
+}
+
+#[test]
+fn a_storm_of_handshakes_costs_a_master_neither_its_role_nor_a_connection() {
+    tls_only(async |_| {
+        let shape = Shape { node_timeout_ms: 5000, ..calm(3, 1) };
+        let cluster = Cluster::start(&shape, scratch()).await.unwrap();
+        secured::storm_of_handshakes(&cluster.nodes[0]);
+        let roles = cluster.settled().await.unwrap();
+        assert_eq!(roles.owner(0).unwrap().addr, Some(cluster.nodes[0].addr()));
     });
 }
 
@@ -139,7 +149,7 @@ fn with_peers_valkey_and_redoubt_replace_each_other() {
 fn the_lab_measures_with_tls_or_says_why_not() {
     let scratch = scratch();
     let read = |file: &str| std::fs::read_to_string(scratch.path().join(file)).unwrap();
-    for line in ["up --tls", "bench watch --tls", "bench clients --tls", "bench speed --floor --tls"] {
+    for line in ["up --tls", "bench clients --tls", "bench speed --floor --tls"] {
         assert!(ends(2, &mut lab(&scratch, line)).contains("leave out --tls"), "{line}");
     }
     // Each batch of replies is larger than the load generator's buffer.
@@ -148,13 +158,6 @@ fn the_lab_measures_with_tls_or_says_why_not() {
     assert!(
         ends(0, &mut lab(&scratch, &format!("{speed} --rounds 1 --duration-ms 50"))).contains("over TLS")
     );
-
-    let storms = "bench tls --connections 20 --rate 20 --duration-ms 300 --down-after-ms 5000 --json storms";
-    ends(0, &mut lab(&scratch, storms));
-    let figures: Value = serde_json::from_str(&read("storms")).unwrap();
-    for storm in [&figures["storms"][0], &figures["storms"][1]] {
-        assert!(storm["idle_connections"] == 20 && storm["failed"] == 0, "{storm}");
-    }
 
     let scenario = "{idle-ms: 0, duration-ms: 500, load: {rate: 100}, faults: []}";
     std::fs::write(scratch.path().join("own.yaml"), scenario).unwrap();

@@ -7,7 +7,6 @@ mod repeats;
 
 mod archive;
 mod backup;
-mod bench_move;
 mod check_config;
 mod console;
 mod disks;

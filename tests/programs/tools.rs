@@ -114,7 +114,7 @@ fn what_cannot_be_written_is_an_error() {
 #[test]
 fn the_help_fits_a_terminal_of_80_columns() {
     let hook = ["agent", "notify", "status", "plan", "check", "probe", "release", "maintenance", "uninstall"];
-    let bench = ["failover", "reshard", "vip", "watch", "speed", "memory", "pauses"];
+    let bench = ["failover", "clients", "vip", "throughput", "speed", "memory", "saves"];
     let mut all: Vec<(&str, Vec<&str>)> = vec![("redoubt-vip-hook", vec![]), ("redoubt-lab", vec![])];
     all.extend(hook.map(|verb| ("redoubt-vip-hook", vec![verb])));
     all.extend(["demo", "up", "bench", "history", "sim"].map(|verb| ("redoubt-lab", vec![verb])));

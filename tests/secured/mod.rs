@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
+use redoubt_harness::client::Blocking;
 use redoubt_harness::peers;
 use redoubt_harness::scratch::Scratch;
 use redoubt_harness::server::Server;
@@ -50,6 +51,25 @@ pub fn tls_only(body: impl AsyncFnOnce(&Tls)) {
         tls.require();
         body(tls).await;
     });
+}
+
+/// Makes many full handshakes at once, beside idle connections. Requires that all connections are served.
+pub fn storm_of_handshakes(server: &Server) {
+    let addr = server.addr();
+    let open = || {
+        let mut connection = Blocking::connect(addr, LIMIT).unwrap();
+        let () = connection.ask(&["PING"]).unwrap();
+        connection
+    };
+    let idle = Vec::from_iter((0..20).map(|_| open()));
+    std::thread::scope(|scope| {
+        for _ in 0..32 {
+            scope.spawn(|| [open(), open()]);
+        }
+    });
+    for mut connection in idle {
+        let () = connection.ask(&["PING"]).unwrap();
+    }
 }
 
 pub fn valkey() -> PathBuf {

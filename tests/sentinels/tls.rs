@@ -42,6 +42,15 @@ fn an_in_sync_set_survives_its_master_and_strangers_get_nothing() {
 }
 
 #[test]
+fn a_storm_of_handshakes_costs_a_master_neither_its_role_nor_a_connection() {
+    tls_only(async |_| {
+        let deployment = Deployment::start(&shape(2, 5000), scratch()).await.unwrap();
+        secured::storm_of_handshakes(&deployment.nodes[0]);
+        assert_eq!(deployment.settled(LIMIT).await.unwrap(), 0);
+    });
+}
+
+#[test]
 fn plain_becomes_tls_and_gets_a_new_authority_under_load() {
     alone(async |tls| {
         let mut deployment = Deployment::start(&shape(2, 3000), scratch()).await.unwrap();

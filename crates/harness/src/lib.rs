@@ -35,7 +35,6 @@ pub mod loadgen;
 pub mod logins;
 pub mod netns;
 pub mod peers;
-pub mod played;
 pub mod ports;
 pub mod process;
 pub mod procfs;

@@ -15,7 +15,7 @@ use redoubt_harness::statistics::median;
 use redoubt_harness::wait;
 use serde::{Deserialize, Serialize};
 
-use super::insync::Loaded;
+use super::loaded::Loaded;
 use super::table::{Table, figure};
 
 const SET: Request<'static> = Request { line: "SET k:# $", value_size: 100 };

@@ -1,5 +1,4 @@
-//! Measurements that repeat: failover, resharding, a virtual address, watching many masters, speed, memory, pauses, saves,
-//! TLS; each against peers in the same run.
+//! Measurements that repeat, most of them against peers in the same run. The manual shows the figures of each.
 
 pub mod archive;
 pub mod bare_loop;
@@ -8,23 +7,14 @@ mod child;
 pub mod clients;
 pub mod failover;
 pub mod groups;
-pub mod insync;
-pub mod loss;
+mod loaded;
 pub mod memory;
-pub mod moving;
-pub mod pauses;
 pub mod requests;
-pub mod reshard;
-pub mod restarts;
 pub mod saves;
 pub mod scale;
-pub mod size;
 pub mod speed;
 pub mod standby;
-pub mod sync;
 pub mod table;
 pub mod throughput;
-pub mod tls;
 pub mod turns;
 pub mod undo;
-pub mod watch;

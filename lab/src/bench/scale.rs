@@ -10,7 +10,7 @@ use redoubt_harness::compare::{System, cost};
 use redoubt_harness::error::Result;
 
 use super::by_size::{self, Sample};
-use super::insync::Loaded;
+use super::loaded::Loaded;
 
 /// Disks that add no time, but count their syncs.
 const COUNTING_DISKS: SlowDisks = SlowDisks::of_sync_ms(0);

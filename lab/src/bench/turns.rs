@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::child::{Deployed, receive};
-use super::insync::Loaded;
+use super::loaded::Loaded;
 
 /// The hidden subcommand that runs one of the deployments.
 pub const VERB: &str = "run-turns";

@@ -27,24 +27,6 @@ const METHODS: &[(&str, &str)] = &[
          out. For --vip and for --fault cut, the hosts are network namespaces that the lab makes.",
     ),
     (
-        "bench loss",
-        "The experiments published, random and all-faults run the scenarios of these names in configs/lab. In \
-         master-dies, replica-dies and any-dies, a node is killed and returns empty. Except in published, three sizes take \
-         turns: under Sentinels 2, 3 and 5 nodes, and in a cluster three shards of two nodes, three of three, and one of \
-         three.\n\n\
-         The in-sync set keeps its promise only while one of its nodes keeps its data, and random faults may kill them \
-         all. So in those experiments all systems run with `appendfsync always`, on disks in memory, and only a healthy \
-         shard loses a volume.",
-    ),
-    (
-        "bench restarts",
-        "The master gets SIGTERM and is started again, under 1,000 requests a second. Other systems get CLUSTER FAILOVER \
-         or SENTINEL FAILOVER first: Valkey with COORDINATED, and Redis while CLIENT PAUSE holds its writes back.\n\n\
-         \"Errors\" are error replies, and requests without an answer for two seconds. \"While reconnecting\" counts \
-         requests that were refused with READONLY, met a closed connection, or found no master. Among both, \"writes in \
-         doubt\" were sent and got no clear answer. The \"pause\" of a restart is the longest wait for an acknowledgement.",
-    ),
-    (
         "bench archive",
         "The deployment of `redoubtctl init` gets SETs of 100 bytes, in turns without an archive and with a new one in a \
          folder. The master's times leave out its daily snapshot, and it rewrites no append-only file meanwhile. \
@@ -79,10 +61,6 @@ const METHODS: &[(&str, &str)] = &[
          cores and its disk.",
     ),
     (
-        "bench insync",
-        "Clients send SET without pipelining, alternately to a master that waits for its replica and to one that does not.",
-    ),
-    (
         "bench throughput",
         "Each system runs with the files of `redoubtctl init`: three nodes and three Sentinels, with TLS, passwords and \
          append-only files. Only Redoubt waits for a replica. All keys are written once. Then the systems are loaded in \
@@ -94,35 +72,10 @@ const METHODS: &[(&str, &str)] = &[
          are not delayed.",
     ),
     (
-        "bench reshard",
-        "One of two masters gives all its 8,192 slots to the other, in a fresh cluster without persistence. A server that \
-         has CLUSTER MIGRATESLOTS is measured with it, and the others with `redis-cli --cluster reshard`. The load is 10,000 \
-         requests a second over all slots, of which four in five are writes. Its clients follow MOVED and ASK, and repeat \
-         nothing else.\n\n\
-         The seconds are a median, and the other times those of the worst round. \"Own pause\" is how long the source held \
-         writes back, by its own account. \"Pause\" is the longest time that a redirected write took. Latency counts from \
-         when a request was due.",
-    ),
-    (
         "bench speed",
         "Each row gets new servers with `maxmemory` set. The server has one core. Clients and a replica share another, and \
          their time does not count, nor does that of TLS handshakes. Rounds alternate between the servers, after one that \
          warms them up. The ratio is the median of the rounds' ratios, against the peer that does best in that row.",
-    ),
-    (
-        "bench move",
-        "A Redis holds keys with values of 16 bytes, and takes no writes. Each round times three steps: an empty Redis \
-         synchronises with it, `redoubtctl move` copies it into an empty node, and `redoubtctl verify` compares the two. \
-         \"Peak MB\" is the tool's highest resident memory in any round, without the snapshot that it keeps in TMPDIR.",
-    ),
-    (
-        "bench tls",
-        "The lab first opens idle connections to each server, and reports the growth of its memory for one of them. Compare \
-         the resident memory, since a server need not count what its TLS library allocates.\n\n\
-         The first server then meets a storm of full handshakes beside those connections, once under Sentinels and once in \
-         a cluster. A master counts as down after one second. \"Longest PING\" is that of a connection that was open \
-         before, and \"suspected by\" counts the Sentinels or masters that took the master for down. The lab needs a limit \
-         of open files above the number of connections.",
     ),
 ];
 

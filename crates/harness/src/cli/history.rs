@@ -13,8 +13,7 @@ pub enum HistoryVerb {
     ///
     /// Exit status: 0 if every key is linearizable, 3 if not, 1 if the file cannot be checked.
     Check {
-        /// A history-N.jsonl, as in each round's folder of `compare`, `bench loss` and `bench restarts`; other runs in
-        /// cluster mode leave one with --keep
+        /// A history-N.jsonl, as in each round's folder of `compare`; `demo` leaves one with --keep
         file: PathBuf,
         /// List every case, not only the first three of each kind
         #[arg(long)]

@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use crate::bench::child::receive;
-use crate::bench::insync::Loaded;
+use crate::bench::loaded::Loaded;
 
 /// The hidden subcommand that runs one of the deployments.
 pub const VERB: &str = "run-standby";

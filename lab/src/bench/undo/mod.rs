@@ -21,7 +21,7 @@ use redoubt_harness::statistics::median;
 use serde::{Deserialize, Serialize};
 use tokio::net::TcpListener;
 
-use super::insync::Loaded;
+use super::loaded::Loaded;
 use super::table::{Table, figure};
 use crate::report::figures::number;
 
