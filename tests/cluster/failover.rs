@@ -1,22 +1,17 @@
 //! Masters that fail under load.
 
-use std::time::Duration;
-
-use redoubt_harness::cluster::failover::{Plan, round};
 use redoubt_harness::cluster::{Cluster, LIMIT, Shape, key_in};
-use redoubt_harness::failover::Fault;
-use redoubt_harness::traffic::Profile;
+use redoubt_harness::fault::Fault;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 
 #[tokio::test]
 async fn two_masters_die_at_once_then_one_hangs_and_no_acknowledged_write_is_lost() {
     let mut cluster = crate::cluster(5, 1).await;
-    let profile = Profile { timeout: Duration::from_millis(250), ..Profile::default() };
-    for (fault, shards) in [(Fault::Sigkill, vec![0, 1]), (Fault::Sigstop, vec![2])] {
-        let plan = Plan { fault, shards, profile, before: Duration::ZERO, after: Duration::ZERO };
-        let figures = round(&mut cluster, &plan, &|_| {}, &|_| {}).await.unwrap();
-        assert!(figures.acknowledged > 0 && figures.lost == 0, "{fault:?}: {figures:?}");
+    for (fault, victims) in [(Fault::Sigkill, 2), (Fault::Sigstop, 1)] {
+        let pass;
+        (cluster, pass) = cluster.round(fault, victims).await.unwrap();
+        assert!(pass.acknowledged > 0 && pass.lost == 0, "{fault:?}: {pass:?}");
     }
 }
 
@@ -26,12 +21,9 @@ async fn a_killed_master_is_replaced_because_its_host_refuses_connections() {
     let shape =
         Shape { node_timeout_ms: 600_000, down_on_refused_ms: Some(50), ..Shape::of(&crate::node(), 3, 1) };
     let shape = shape.line("cluster-ping-interval 100");
-    let mut cluster = Cluster::start(&shape, crate::scratch()).await.unwrap();
-    let (profile, no_time) = (Profile::default(), Duration::ZERO);
-    let plan = Plan { fault: Fault::Sigkill, shards: vec![0], profile, before: no_time, after: no_time };
-    let figures = round(&mut cluster, &plan, &|_| {}, &|_| {}).await.unwrap();
-    println!("{figures:?}");
-    assert!(figures.acknowledged > 0 && figures.lost == 0, "{figures:?}");
+    let cluster = Cluster::start(&shape, crate::scratch()).await.unwrap();
+    let (_cluster, pass) = cluster.round(Fault::Sigkill, 1).await.unwrap();
+    assert!(pass.acknowledged > 0 && pass.lost == 0, "{pass:?}");
 }
 
 #[tokio::test]

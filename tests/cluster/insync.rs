@@ -4,14 +4,11 @@
 mod healing;
 
 use std::collections::HashMap;
-use std::time::Duration;
 
-use redoubt_harness::cluster::failover::{Plan, round};
 use redoubt_harness::cluster::{Cluster, LIMIT, Shape, key_in};
-use redoubt_harness::failover::Fault;
+use redoubt_harness::fault::Fault;
 use redoubt_harness::peers;
 use redoubt_harness::server::Server;
-use redoubt_harness::traffic::Profile;
 use redoubt_harness::wait;
 
 const ON: &str = "target-sync-replicas 1";
@@ -86,13 +83,10 @@ async fn one_shard_on_three_nodes_fails_over_twice_and_keeps_its_writes() {
 #[tokio::test]
 async fn a_kill_a_hang_and_a_handover_under_load_lose_nothing() {
     let mut cluster = with_sets(3, 1).await;
-    let profile = Profile { timeout: Duration::from_millis(250), ..Profile::default() };
-    for (fault, shard) in [(Fault::Sigkill, 0), (Fault::Sigstop, 1), (Fault::Coordinated, 2)] {
-        until_whole(&cluster).await;
-        let plan =
-            Plan { fault, shards: vec![shard], profile, before: Duration::ZERO, after: Duration::ZERO };
-        let figures = round(&mut cluster, &plan, &|_| {}, &|_| {}).await.unwrap();
-        assert!(figures.acknowledged > 0 && figures.lost == 0, "{fault:?}: {figures:?}");
+    for fault in [Fault::Sigkill, Fault::Sigstop, Fault::Coordinated] {
+        let pass;
+        (cluster, pass) = cluster.round(fault, 1).await.unwrap();
+        assert!(pass.acknowledged > 0 && pass.lost == 0, "{fault:?}: {pass:?}");
     }
 }
 

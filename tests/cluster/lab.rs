@@ -6,7 +6,6 @@ use redoubt_harness::client::{self, LONG_TIMEOUT};
 use redoubt_harness::cluster::LIMIT;
 use redoubt_harness::scratch::Scratch;
 use redoubt_harness::wait;
-use serde_json::Value;
 use tokio::io::{AsyncBufReadExt, BufReader};
 
 pub fn lab(scratch: &Scratch, line: &str) -> Command {

@@ -2,12 +2,10 @@
 
 use std::net::SocketAddr;
 use std::process::Command;
-use std::time::Duration;
 
-use redoubt_harness::cluster::failover::{Plan, round};
 use redoubt_harness::cluster::{Cluster, LIMIT, Shape, key_in};
 use redoubt_harness::compare::results::Comparison;
-use redoubt_harness::failover::Fault;
+use redoubt_harness::fault::Fault;
 use redoubt_harness::history::check;
 use redoubt_harness::traffic::{Profile, Traffic};
 use redoubt_harness::{binaries, tls};
@@ -34,12 +32,9 @@ fn bus_ping() -> Vec<u8> {
 fn a_master_is_replaced_and_strangers_get_nothing() {
     tls_only(async |tls| {
         let shape = Shape { node_timeout_ms: 1500, ..calm(3, 1) };
-        let mut cluster = Cluster::start(&shape, scratch()).await.unwrap();
-        let profile = Profile { timeout: Duration::from_secs(1), ..light_load() };
-        let (before, after) = Default::default();
-        let plan = Plan { fault: Fault::Sigkill, shards: vec![0], profile, before, after };
-        let figures = round(&mut cluster, &plan, &|_| {}, &|_| {}).await.unwrap();
-        assert!(figures.acknowledged > 0 && figures.lost == 0, "{figures:?}");
+        let cluster = Cluster::start(&shape, scratch()).await.unwrap();
+        let (cluster, pass) = cluster.round(Fault::Sigkill, 1).await.unwrap();
+        assert!(pass.acknowledged > 0 && pass.lost == 0, "{pass:?}");
 
         let master = &cluster.nodes[1];
         only_members_get(tls, master.addr(), PSYNC);

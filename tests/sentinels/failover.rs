@@ -4,10 +4,10 @@
 use std::time::Duration;
 
 use redoubt_harness::binaries::{Binaries, is_ours};
+use redoubt_harness::compare::passes::Pass;
 use redoubt_harness::deployment::{Deployment, MASTER_NAME, Shape};
-use redoubt_harness::failover::{self, Fault, Figures, Plan};
+use redoubt_harness::fault::Fault;
 use redoubt_harness::scratch::Scratch;
-use redoubt_harness::subscription::Subscription;
 use redoubt_harness::traffic::Pace;
 
 const WRITERS: usize = 8;
@@ -16,25 +16,18 @@ fn shape(binaries: Binaries) -> Shape {
     Shape { down_after_ms: 1_500, ..Shape::usual(binaries) }
 }
 
-async fn fail_over(binaries: Binaries, fault: Fault) -> Figures {
+async fn fail_over(binaries: Binaries, fault: Fault) -> Pass {
     fail_over_with(shape(binaries), fault).await
 }
 
-async fn fail_over_with(shape: Shape, fault: Fault) -> Figures {
+async fn fail_over_with(shape: Shape, fault: Fault) -> Pass {
     // Redis may acknowledge a write before sending it to its replicas, so a kill in between loses the write.
     let may_lose = fault != Fault::Coordinated && !is_ours(&shape.binaries.node);
     let allowed_loss = if may_lose { WRITERS } else { 0 };
     let scratch = Scratch::for_test(env!("CARGO_TARGET_TMPDIR")).unwrap();
-    let mut deployment = Deployment::start(&shape, scratch).await.unwrap();
-    let subscription = Subscription::start(&deployment.sentinel_addrs()).await.unwrap();
+    let deployment = Deployment::start(&shape, scratch).await.unwrap();
     let pace = Pace { writers: WRITERS, interval: Duration::from_millis(1) };
-    let plan = Plan { fault, pace, steady: Duration::from_millis(200) };
-    let say = |line: String| println!("{line}");
-    let figures =
-        failover::round(&mut deployment, &subscription, plan, shape.detection_ms(fault), &say, &|_| {})
-            .await
-            .unwrap();
-    println!("{}", figures.summary());
+    let (_deployment, figures) = deployment.round(fault, pace).await.unwrap();
     assert!(figures.lost <= allowed_loss, "acknowledged writes are gone: {figures:?}");
     let down_is_told = figures.sdown_ms.is_some() == (fault != Fault::Coordinated);
     assert!(down_is_told && figures.switch_ms.is_some(), "events are missing or too many: {figures:?}");

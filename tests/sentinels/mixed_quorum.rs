@@ -8,7 +8,7 @@ mod with_redis_server {
 
     use redoubt_harness::binaries::{Binaries, is_ours};
     use redoubt_harness::deployment::{Deployment, MASTER_NAME, Shape};
-    use redoubt_harness::failover::{self, Fault, Plan};
+    use redoubt_harness::fault::Fault;
     use redoubt_harness::scratch::Scratch;
     use redoubt_harness::server::Server;
     use redoubt_harness::subscription::Subscription;
@@ -148,24 +148,13 @@ mod with_redis_server {
             ..Shape::usual(Binaries { node, ..own })
         };
         let scratch = Scratch::for_test(env!("CARGO_TARGET_TMPDIR")).unwrap();
-        let mut deployment = Deployment::start(&shape, scratch).await.unwrap();
+        let deployment = Deployment::start(&shape, scratch).await.unwrap();
         hasten(&deployment.sentinels).await;
         let before = reports_agree(&deployment, 0).await;
 
         let subscription = Subscription::start(&deployment.sentinel_addrs()).await.unwrap();
         let pace = Pace { writers: WRITERS, interval: Duration::from_millis(2) };
-        let plan = Plan { fault, pace, steady: Duration::from_millis(200) };
-        let figures = failover::round(
-            &mut deployment,
-            &subscription,
-            plan,
-            shape.down_after_ms,
-            &|l| println!("{l}"),
-            &|_| {},
-        )
-        .await
-        .unwrap();
-        println!("{ours} of ours, our nodes: {our_nodes}: {}", figures.summary());
+        let (deployment, figures) = deployment.round(fault, pace).await.unwrap();
         assert!(figures.lost <= allowed_loss, "acknowledged writes are gone: {figures:?}");
 
         let new = deployment.settled(LIMIT).await.unwrap();

@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use redoubt_harness::binaries::Binaries;
+use redoubt_harness::deployment::same_data;
 use redoubt_harness::deployment::{Deployment, MASTER_NAME, Shape};
-use redoubt_harness::failover::same_data;
 use redoubt_harness::history::{Anomaly, check};
 use redoubt_harness::scratch::Scratch;
 use redoubt_harness::server::Server;

@@ -5,10 +5,9 @@ use std::time::Duration;
 
 use redoubt_harness::binaries::Binaries;
 use redoubt_harness::deployment::{Deployment, MASTER_NAME, Shape};
-use redoubt_harness::failover::{Fault, Figures, Plan, round};
+use redoubt_harness::fault::Fault;
 use redoubt_harness::history::check;
 use redoubt_harness::server::ServerSpec;
-use redoubt_harness::subscription::Subscription;
 use redoubt_harness::traffic::{Group, Kind, Pace, Traffic};
 
 use crate::secured::{self, Members, PING, PSYNC, alone, only_members_get, scratch, tls_only};
@@ -20,19 +19,13 @@ fn shape(replicas: usize, down_after_ms: u64) -> Shape {
     Shape { replicas, down_after_ms, ..Shape::usual(Binaries::locate(None, None).unwrap()) }
 }
 
-async fn fail_over(deployment: &mut Deployment, fault: Fault) -> Figures {
-    let subscription = Subscription::start(&deployment.sentinel_addrs()).await.unwrap();
-    let plan = Plan { fault, pace: PACE, steady: Duration::ZERO };
-    round(deployment, &subscription, plan, 0, &|line| println!("{line}"), &|_| {}).await.unwrap()
-}
-
 #[test]
 fn an_in_sync_set_survives_its_master_and_strangers_get_nothing() {
     tls_only(async |tls| {
         let node = |_, node: ServerSpec| node.line("target-sync-replicas 1");
-        let mut deployment =
+        let deployment =
             Deployment::start_adapted(&shape(2, 1500), scratch(), node, |_, it| it).await.unwrap();
-        let figures = fail_over(&mut deployment, Fault::Sigkill).await;
+        let (deployment, figures) = deployment.round(Fault::Sigkill, PACE).await.unwrap();
         assert_eq!((figures.lost, figures.spurious), (0, 0), "{figures:?}");
         let master = &deployment.nodes[deployment.settled(LIMIT).await.unwrap()];
         assert_eq!(master.info("replication").await.unwrap()["insync_replicas"], "1");
@@ -89,7 +82,8 @@ fn plain_becomes_tls_and_gets_a_new_authority_under_load() {
             server.restart().await.unwrap();
             only_members_get(tls, server.addr(), PING);
         }
-        assert_eq!(fail_over(&mut deployment, Fault::Coordinated).await.lost, 0);
+        let (_deployment, figures) = deployment.round(Fault::Coordinated, PACE).await.unwrap();
+        assert_eq!(figures.lost, 0);
     });
 }
 
@@ -117,7 +111,8 @@ fn with_peers_valkey_and_redoubt_replace_each_other() {
         let mut deployment = Deployment::start_adapted(&shape, scratch(), node, |_, it| it).await.unwrap();
         // Valkey may acknowledge a write before sending it to its replica.
         for (new, may_lose) in [(1, 0), (0, PACE.writers)] {
-            let figures = fail_over(&mut deployment, Fault::Sigkill).await;
+            let figures;
+            (deployment, figures) = deployment.round(Fault::Sigkill, PACE).await.unwrap();
             assert!(figures.lost <= may_lose, "{figures:?}");
             assert_eq!(deployment.settled(LIMIT).await.unwrap(), new);
         }

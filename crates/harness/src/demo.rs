@@ -14,8 +14,8 @@ use crate::compare::results::Mode;
 use crate::compare::round::{Measured, Order, conduct};
 use crate::compare::scenario::Scenario;
 use crate::compare::stage::Stage;
+use crate::deployment::same_data;
 use crate::error::{LabError, Result};
-use crate::failover::same_data;
 use crate::fault::Fault;
 use crate::scratch::Scratch;
 use crate::subscription::Subscription;
@@ -41,10 +41,7 @@ pub async fn demo(mut scenario: Scenario, system: System, fault: Fault, scratch:
     for planned in &mut scenario.faults {
         (planned.at_ms, planned.for_ms) = (planned.at_ms.max(STEADY_MS), STEADY_MS);
     }
-    if fault != Fault::Sigstop {
-        // Only a master that hangs is noticed by a timeout. On a slow machine, short ones would cut handshakes off.
-        scenario.load.timeout_ms = 2_000;
-    }
+    fault.be_patient_in(&mut scenario);
     view.say(&starting(&scenario));
     let order = Order::here(scenario, system, mode);
     let mut stage = Stage::start(&order, scratch.path()).await?;

@@ -8,9 +8,10 @@ use std::time::Duration;
 use crate::binaries::{Binaries, is_ours};
 use crate::client::Role;
 use crate::error::{LabError, Result};
-use crate::fault::{Fault, ShortTimeouts};
+use crate::history::History;
 use crate::scratch::Scratch;
-use crate::server::{Server, ServerSpec};
+use crate::server::{LOGS_IN_UTC, Location, Server, ServerSpec};
+use crate::traffic::Traffic;
 use crate::wait;
 
 /// The name under which the Sentinels know the master.
@@ -46,17 +47,6 @@ impl Shape {
             down_after_ms: 1_000,
             down_on_refused_ms: None,
         }
-    }
-
-    /// The configured detection time for this fault.
-    pub fn detection_ms(&self, fault: Fault) -> u64 {
-        fault.detection_ms(
-            self.down_after_ms,
-            ShortTimeouts {
-                refused_ms: self.down_on_refused_ms.filter(|_| is_ours(&self.binaries.sentinel)),
-                silent_host_ms: None,
-            },
-        )
     }
 }
 
@@ -245,10 +235,36 @@ impl Deployment {
     }
 }
 
+/// Waits until `replica` holds what `master` holds under the keys of a history, and has no other keys.
+pub async fn same_data(
+    traffic: &Traffic,
+    history: &History,
+    master: &Server,
+    replica: &Server,
+) -> Result<()> {
+    let what = format!("{} has the data of {}", replica.name(), master.name());
+    let read = async |node: &Server| {
+        Ok::<_, LabError>((
+            node.ask::<u64>(&["DBSIZE"]).await?,
+            traffic.contents(history, &[node.addr()]).await?,
+        ))
+    };
+    wait::calmly_until(&what, START_LIMIT, async || {
+        let ((keys_there, there), (keys_here, here)) = (read(master).await?, read(replica).await?);
+        let differing = there.iter().filter(|(key, content)| here.get(key) != Some(content)).count();
+        if differing > 0 || keys_here != keys_there {
+            return Err(LabError::Other(format!("{keys_here} of {keys_there} keys, and {differing} differ")));
+        }
+        Ok(())
+    })
+    .await
+}
+
 fn sentinel_spec(number: usize, program: &Path, shape: &Shape, master: &Server) -> ServerSpec {
     let quorum = (shape.sentinels + shape.other_sentinels.len()) / 2 + 1;
     let refused = shape.down_on_refused_ms.filter(|_| is_ours(program));
     let spec = ServerSpec::with_file(&format!("sentinel-{number}"), program, &[])
+        .at(Location { prefix: vec![LOGS_IN_UTC.into()], ..Location::default() })
         .line(format!("sentinel monitor {MASTER_NAME} {} {} {quorum}", master.host(), master.port()))
         .line(format!("sentinel down-after-milliseconds {MASTER_NAME} {}", shape.down_after_ms))
         // Shorten failover-timeout, so that the next round does not wait the default three minutes after a split vote.

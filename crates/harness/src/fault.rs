@@ -85,6 +85,14 @@ impl Fault {
         LabError::Other(format!("only a round of `compare` can inject the fault `{}` here", self.name()))
     }
 
+    /// Gives the clients long timeouts, unless only a timeout can show them this fault. On a slow machine, short ones
+    /// would cut handshakes off.
+    pub(crate) fn be_patient_in(self, scenario: &mut Scenario) {
+        if self != Fault::Sigstop {
+            scenario.load.timeout_ms = 2_000;
+        }
+    }
+
     /// Makes `scenario` inject this fault into `victims` shards at once, `rounds` times. Each lasts until writes have
     /// resumed.
     pub fn repeat_in(self, scenario: &mut Scenario, victims: usize, rounds: usize) {

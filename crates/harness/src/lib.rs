@@ -26,7 +26,6 @@ pub mod dataset;
 pub mod demo;
 pub mod deployment;
 pub mod error;
-pub mod failover;
 pub mod fault;
 pub mod history;
 pub mod json;

@@ -2,7 +2,6 @@
 //!
 //! The lab forms it with the plain CLUSTER commands, which all programs share, so it depends on no admin tool.
 
-pub mod failover;
 pub mod reshard;
 pub mod topology;
 
@@ -87,7 +86,7 @@ pub fn key_in(slot: u16) -> String {
 pub struct Cluster {
     /// The initial masters in slot order, then each shard's first replica, and so on.
     pub nodes: Vec<Server>,
-    shape: Shape,
+    pub(crate) shape: Shape,
     started: usize,
     // Fields are dropped in this order: the servers before their directories.
     scratch: Scratch,

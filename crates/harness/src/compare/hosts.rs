@@ -16,7 +16,7 @@ use super::round::Order;
 use super::schedule::Action;
 use crate::error::{LabError, Result};
 use crate::netns::{Host, Net};
-use crate::server::Location;
+use crate::server::{LOGS_IN_UTC, Location};
 use crate::tool::output_of;
 
 /// The round's folder, as a program that works in one of its subfolders sees it: short and without blanks, as a Unix
@@ -151,9 +151,8 @@ impl Hosts {
 
     /// Like `place`, for a program that sees the round's folder as `round`.
     pub fn place_below(&self, round: &str, host: usize, port: u16) -> Location {
-        // Force UTC: events are read from the logs, which do not name their time zone.
         let mut prefix =
-            vec!["TZ=UTC0".into(), format!("REDOUBT_VIP_CONFIG={round}/{}/vip-hook.yaml", agent_dir(host))];
+            vec![LOGS_IN_UTC.into(), format!("REDOUBT_VIP_CONFIG={round}/{}/vip-hook.yaml", agent_dir(host))];
         let mut libraries = Vec::new();
         if self.have_clocks {
             libraries.push(format!("{round}/clock.so"));

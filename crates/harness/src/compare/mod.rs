@@ -16,6 +16,7 @@ pub mod groups;
 pub mod hosts;
 pub mod init;
 mod network;
+mod own_servers;
 pub mod passes;
 mod processes;
 mod redundancy;

@@ -38,7 +38,7 @@ pub(super) const ASK_LIMIT: Duration = Duration::from_secs(1);
 const FAILOVER: [&str; 3] = ["SENTINEL", "FAILOVER", MASTER_NAME];
 
 pub struct Stage {
-    servers: Servers,
+    pub(super) servers: Servers,
     /// The running agents, by host.
     pub(super) agents: HashMap<usize, Process>,
     /// The agent's program, if agents move a virtual address.
@@ -53,7 +53,7 @@ pub struct Stage {
     pub(super) from_init: Option<Held>,
 }
 
-enum Servers {
+pub(super) enum Servers {
     Sentinel(Deployment),
     Cluster(Cluster),
 }
@@ -117,6 +117,23 @@ impl Stage {
         if scenario.dataset.keys > 0 {
             stage.fill(scenario.dataset).await?;
         }
+        Ok(stage)
+    }
+
+    /// A stage of servers on the loopback that were started elsewhere, and have the size that `order` says.
+    pub(super) async fn around(servers: Servers, order: &Order, folder: &Path) -> Result<Stage> {
+        let (hosts, (shards, ..)) = (Hosts::new(order, folder)?, order.scenario.size(order.mode));
+        let mut stage = Stage {
+            servers,
+            agents: HashMap::new(),
+            hook: None,
+            has_virtual_address: false,
+            masters: (0..shards).collect(),
+            seats: (0..hosts.count).collect(),
+            hosts,
+            from_init: None,
+        };
+        stage.whole(Duration::from_millis(order.scenario.recovery_ms)).await?;
         Ok(stage)
     }
 

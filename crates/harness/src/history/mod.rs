@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, HashSet};
 use std::net::SocketAddr;
 
 pub use check::{Anomaly, Findings, check};
-pub use periods::{Gap, Period, covered_ms, gap_before, gaps, longest_pause_ms};
+pub use periods::{Gap, Period, covered_ms, gaps, longest_pause_ms};
 use serde::{Deserialize, Serialize};
 
 /// The history of a whole run.

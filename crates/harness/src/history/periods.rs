@@ -71,16 +71,6 @@ pub fn gaps<'a>(requests: impl Iterator<Item = &'a Request>) -> Vec<Gap> {
     writes.chunk_by(|a, b| a.range == b.range).flat_map(|writes| gaps_of(writes[0].range, writes)).collect()
 }
 
-/// The period from the last acknowledged write in the key range of `first` until `first` ended. Without such a write,
-/// it begins when `first` was due.
-pub fn gap_before(requests: &[Request], first: &Request) -> Period {
-    let earlier = requests.iter().filter(|write| {
-        write.is_acknowledged() && write.range == first.range && write.done_us < first.done_us
-    });
-    let from_us = earlier.map(|write| write.done_us).max().unwrap_or(first.due_us);
-    Period { range: first.range, from_us, to_us: first.done_us }
-}
-
 /// The longest that one client waited between two of its acknowledgements, of the waits that ended within `ends_us`.
 pub fn longest_pause_ms(requests: &[Request], ends_us: Range<u64>) -> f64 {
     let mut writes = Vec::from_iter(requests.iter().filter(|write| write.is_acknowledged()));

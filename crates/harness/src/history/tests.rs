@@ -179,6 +179,5 @@ fn a_handover_spans_the_gap_between_two_masters() {
         ..request(Op::Write, done_ms, done_ms, done_ms)
     };
     let writes = [(0, 1, 0), (1, 1, 10), (0, 2, 1_010), (1, 2, 1_020), (1, 2, 5_000)].map(acknowledged);
-    assert_eq!(gap_before(&writes, &writes[2]).length_ms(), 1_000.0);
     assert_eq!(longest_pause_ms(&writes, 0..2_000_000), 1_010.0, "each client's own");
 }

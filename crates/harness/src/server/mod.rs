@@ -25,6 +25,8 @@ use crate::wait;
 /// How long a server may take to answer PING, and how long it may then say that it loads its files.
 const START_LIMIT: Duration = Duration::from_secs(20);
 const LOAD_LIMIT: Duration = Duration::from_secs(1_800);
+/// The variable for a server whose log a round reads, since logs do not name their time zone.
+pub(crate) const LOGS_IN_UTC: &str = "TZ=UTC0";
 const TAIL_LINES: usize = 12;
 
 /// A server that was started; it may since have been stopped or killed.

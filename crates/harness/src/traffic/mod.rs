@@ -31,7 +31,7 @@ use crate::client::LONG_TIMEOUT;
 use crate::cluster::{Cluster, LIMIT};
 use crate::deployment::Deployment;
 use crate::error::{LabError, Result};
-use crate::history::{History, Op, Outcome, Request, gap_before};
+use crate::history::{History, Op, Outcome, Request};
 use crate::netns::Host;
 use crate::subscription::Subscription;
 use crate::wait;
@@ -178,12 +178,6 @@ impl Traffic {
     /// The current time on the history's clock.
     pub fn now_us(&self) -> u64 {
         self.shared.now_us()
-    }
-
-    /// The milliseconds before `first` in which its key range acknowledged no write: the outage, if a new master took
-    /// `first`.
-    pub fn outage_before(&self, first: &Request) -> f64 {
-        gap_before(&self.shared.ended.lock(), first).length_ms()
     }
 
     /// A handle to the count of acknowledged writes, for a view that runs concurrently.

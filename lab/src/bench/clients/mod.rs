@@ -28,7 +28,7 @@ use libraries::{Driver, Library};
 use redoubt_harness::compare::System;
 use redoubt_harness::compare::scenario::Scenario;
 use redoubt_harness::error::{LabError, Result};
-use redoubt_harness::failover::Fault;
+use redoubt_harness::fault::Fault;
 use redoubt_harness::scratch::Scratch;
 use redoubt_harness::statistics::median;
 use redoubt_harness::{cluster, deployment};

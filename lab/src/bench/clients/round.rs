@@ -12,7 +12,7 @@ use redoubt_harness::compare::runner;
 use redoubt_harness::compare::stage::Stage;
 use redoubt_harness::deployment::Deployment;
 use redoubt_harness::error::{LabError, Result};
-use redoubt_harness::failover::Fault;
+use redoubt_harness::fault::Fault;
 use redoubt_harness::json::read_json;
 use redoubt_harness::json::write_json;
 use redoubt_harness::process::{Process, describe};
