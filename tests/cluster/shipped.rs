@@ -99,9 +99,12 @@ impl Running {
         for (host, member) in self.members.iter().enumerate() {
             let dir = self.scratch.path().join(host.to_string());
             let words = [vec![dir.join("file").display().to_string()], member.options.clone()].concat();
-            let (program, words) =
-                self.net.host(host).enter(&binaries::built(member.program).unwrap(), &words).unwrap();
-            self.processes.push(Process::spawn(&program, &words, None, &dir, &dir.join("log")).unwrap());
+            self.processes.push(
+                self.net
+                    .host(host)
+                    .start(&binaries::built(member.program).unwrap(), &words, &dir, &dir.join("log"))
+                    .unwrap(),
+            );
         }
     }
 

@@ -77,11 +77,13 @@ impl Run {
 
 /// The program, with none of this machine's settings, and with patience for members on a busy machine.
 fn program() -> tokio::process::Command {
-    let mut command = tokio::process::Command::new(binaries::built("redoubtctl").unwrap());
-    command.env_clear().env("PATH", std::env::var_os("PATH").unwrap_or_default());
-    command.env("REDOUBTCTL_CONFIG", "/dev/null").env("REDOUBTCTL_PROBE_TIMEOUT", "5000");
-    command.env("REDOUBT_VIP_CONFIG", "/dev/null");
-    command.stdin(std::process::Stdio::null()).kill_on_drop(true);
+    let command = binaries::ctl_command(&binaries::built("redoubtctl").unwrap(), "/dev/null".as_ref());
+    patient(command)
+}
+
+fn patient(command: std::process::Command) -> tokio::process::Command {
+    let mut command = tokio::process::Command::from(command);
+    command.env("REDOUBTCTL_PROBE_TIMEOUT", "5000").kill_on_drop(true);
     command
 }
 

@@ -71,25 +71,25 @@ impl Site {
         made
     }
 
+    /// The text of a host's file, with its folder in the place of `/etc/redoubt`, and with `/run` in the working directory.
+    fn with_own_paths(&self, host: usize, text: &str) -> String {
+        text.replace("/etc/redoubt", self.folder(host).to_str().unwrap()).replace("/run/redoubt", "run")
+    }
+
     /// Starts the programs of a host, whose folder stands for `/etc/redoubt`, once `--check-config` has passed their files.
     fn start(&mut self, host: usize) {
         let folder = self.folder(host);
         for entry in fs::read_dir(&folder).unwrap().map(Result::unwrap).collect::<Vec<_>>() {
             let (file, name) = (entry.path().display().to_string(), entry.file_name().into_string().unwrap());
-            let (program, args) = match name.as_str() {
-                "sentinel.conf" => ("redoubt-sentinel", vec![file.clone()]),
-                "vip-hook.yaml" => {
-                    ("redoubt-vip-hook", vec!["agent".into(), "--config".into(), file.clone()])
-                }
-                name if name.starts_with("node-") && name.ends_with(".conf") => {
-                    ("redoubt-node", vec![file.clone()])
-                }
+            let args = match name.as_str() {
+                "sentinel.conf" => vec![file.clone()],
+                "vip-hook.yaml" => vec!["agent".into(), "--config".into(), file.clone()],
+                name if name.starts_with("node-") && name.ends_with(".conf") => vec![file.clone()],
                 _ => continue,
             };
             let dir = new_folder(self.scratch.path(), &format!("{host}-{name}"));
-            let (program, place) = (binaries::built(program).unwrap(), self.net.host(host));
-            let text = fs::read_to_string(&file).unwrap().replace("/etc/redoubt", folder.to_str().unwrap());
-            let text = text.replace("/run/redoubt", "run");
+            let (program, place) = (program_of(&name), self.net.host(host));
+            let text = self.with_own_paths(host, &fs::read_to_string(&file).unwrap());
             if name == "vip-hook.yaml" {
                 // The path of a socket has to be short. A host that joins has this line from the others already.
                 let socket = "socket: /proc/self/cwd/agent.sock\n";
@@ -103,8 +103,7 @@ impl Site {
                 let checked = place.command(&program).args(["--check-config", &file]).output().unwrap();
                 assert_eq!(String::from_utf8_lossy(&checked.stdout), format!("{file}: no problem found\n"));
             }
-            let (program, args) = place.enter(&program, &args).unwrap();
-            let process = Process::spawn(&program, &args, None, &dir, &dir.join("log")).unwrap();
+            let process = place.start(&program, &args, &dir, &dir.join("log")).unwrap();
             self.programs.entry(host).or_default().insert(name, process);
         }
     }
@@ -126,12 +125,10 @@ impl Site {
     }
 
     fn command(&self, line: &str) -> tokio::process::Command {
-        let mut command = tokio::process::Command::from(
-            self.net.host(DESK).command(binaries::built("redoubtctl").unwrap()),
-        );
-        command.env_clear().env("PATH", std::env::var_os("PATH").unwrap_or_default());
-        command.env("REDOUBTCTL_CONFIG", self.folder(self.logins_of).join("redoubtctl.conf"));
-        command.env("REDOUBTCTL_PROBE_TIMEOUT", "5000").args(line.split(' ')).kill_on_drop(true);
+        let [nsenter, options @ ..] = self.net.host(DESK).prefix();
+        let file = self.folder(self.logins_of).join("redoubtctl.conf");
+        let mut command = crate::patient(binaries::ctl_command(nsenter.as_ref(), &file));
+        command.args(options).arg(binaries::built("redoubtctl").unwrap()).args(line.split(' '));
         command
     }
 
@@ -225,6 +222,16 @@ impl Site {
         };
         wait::calmly_until(line, LIMIT, attempt).await.unwrap()
     }
+}
+
+/// The program that reads the file of this name.
+fn program_of(file: &str) -> PathBuf {
+    let program = match file {
+        "sentinel.conf" => "redoubt-sentinel",
+        "vip-hook.yaml" => "redoubt-vip-hook",
+        _ => "redoubt-node",
+    };
+    binaries::built(program).unwrap()
 }
 
 /// A new folder for one run of a program.

@@ -79,8 +79,10 @@ impl Stage {
         let mut words = variables.to_vec();
         words.push(program.display().to_string());
         words.extend(args.iter().map(|arg| arg.to_string()));
-        let (program, args) = self.net.host(HOST).enter(Path::new("/usr/bin/env"), &words).unwrap();
-        Process::spawn(&program, &args, None, self.dir(), &self.dir().join(format!("{name}.log"))).unwrap()
+        self.net
+            .host(HOST)
+            .start(Path::new("/usr/bin/env"), &words, self.dir(), &self.dir().join(format!("{name}.log")))
+            .unwrap()
     }
 
     fn start_node(&self) -> Process {

@@ -4,7 +4,7 @@
 //! proved, and how a peer is measured under the same conditions.
 
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Command, Stdio};
 
 use crate::error::{LabError, Result};
 
@@ -82,6 +82,15 @@ pub fn vip_hook_built(asked: Option<PathBuf>) -> Result<PathBuf> {
 /// The `redoubtctl` given, or else Redoubt's own, rebuilt as by [`Binaries::locate_and_build`].
 pub fn ctl_built(asked: Option<PathBuf>) -> Result<PathBuf> {
     given_or_built(asked, "redoubtctl")
+}
+
+/// A command for a `redoubtctl` with this configuration, and with none of the user's settings.
+pub fn ctl_command(program: &Path, configuration: &Path) -> Command {
+    let mut command = Command::new(program);
+    command.env_clear().env("PATH", std::env::var_os("PATH").unwrap_or_default());
+    command.env("REDOUBTCTL_CONFIG", configuration).env("REDOUBT_VIP_CONFIG", "/dev/null");
+    command.stdin(Stdio::null());
+    command
 }
 
 fn given_or_built(asked: Option<PathBuf>, name: &str) -> Result<PathBuf> {

@@ -69,6 +69,11 @@ impl Process {
         Ok(Process { child, program: program.to_path_buf() })
     }
 
+    /// Takes over a child that a test has started in a way of its own.
+    pub fn adopt(child: Child, program: &Path) -> Process {
+        Process { child, program: program.to_path_buf() }
+    }
+
     /// Runs a program that is expected to end by itself within `limit`.
     pub fn run_to_end(program: &Path, args: &[String], dir: &Path, limit: Duration) -> Result<Ended> {
         let log = tempfile::NamedTempFile::new_in(dir).map_err(LabError::file("create a log in", dir))?;

@@ -27,6 +27,24 @@ pub async fn calmly_until<T, E: Display>(
     probing(what, limit, 40 * PROBE_INTERVAL, probe).await
 }
 
+/// Like `until`, for a thread without a runtime. Its probe has to return by itself.
+pub fn blocking_until<T>(what: &str, limit: Duration, mut probe: impl FnMut() -> Option<T>) -> Result<T> {
+    let start = Instant::now();
+    loop {
+        if let Some(found) = probe() {
+            return Ok(found);
+        }
+        if start.elapsed() >= limit {
+            return Err(LabError::Deadline {
+                what: what.into(),
+                seconds: limit.as_secs_f64(),
+                seen: "not yet".into(),
+            });
+        }
+        std::thread::sleep((start.elapsed() / 6).clamp(PROBE_INTERVAL / 5, 5 * PROBE_INTERVAL));
+    }
+}
+
 /// Like `until`, with pauses that grow up to `longest_pause`.
 pub(crate) async fn probing<T, E: Display>(
     what: &str,

@@ -4,9 +4,11 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{Shutdown, TcpListener};
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use redoubt_harness::binaries::{Binaries, own_dir};
+use redoubt_harness::process::Process;
+use redoubt_harness::wait;
 use redoubt_wire::resp::value::{Value, decode, encode_command};
 
 use crate::dice::{Words, words};
@@ -24,24 +26,14 @@ pub enum Program {
 
 impl Program {
     fn path(self) -> PathBuf {
-        let ours = Path::new(env!("CARGO_BIN_EXE_redoubt-node"));
+        let peer = |name| own_dir().unwrap().with_file_name("peers").join(name);
         match self {
-            Program::Ours => std::env::var_os("REDOUBT_NODE_BIN").map_or(ours.into(), PathBuf::from),
-            Program::Redis7 => "redis-server".into(),
+            Program::Ours => Binaries::locate(None, None).unwrap().node,
+            Program::Redis7 => Binaries::redis().unwrap().node,
             // `tests/peers` installs the programs of Redis 8 and Valkey 9.
-            Program::Redis8 => ours.with_file_name("../peers/redis-8.8"),
-            Program::Valkey9 => ours.with_file_name("../peers/valkey-9.1"),
+            Program::Redis8 => peer("redis-8.8"),
+            Program::Valkey9 => peer("valkey-9.1"),
         }
-    }
-}
-
-/// A child process that is ended when this value is dropped.
-struct Process(Child);
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        self.0.kill().expect("our own child");
-        self.0.wait().expect("our own child");
     }
 }
 
@@ -58,15 +50,12 @@ impl Server {
         if let Some(dump) = dump {
             std::fs::copy(dump, dir.path().join("dump.rdb")).expect("copied");
         }
-        let spawned = Command::new(program.path())
-            .args(["--port", "0", "--save", "", "--enable-debug-command", "yes", "--dir"])
-            .arg(dir.path())
-            .arg("--unixsocket")
-            .arg(dir.path().join("socket"))
-            .args(config)
-            .stdout(Stdio::null())
-            .spawn();
-        let process = Process(spawned.unwrap_or_else(|error| panic!("{program:?} does not start: {error}")));
+        let mut args =
+            Vec::from(["--port", "0", "--save", "", "--enable-debug-command", "yes"].map(String::from));
+        args.extend(["--unixsocket".into(), dir.path().join("socket").display().to_string()]);
+        args.extend(config.iter().map(ToString::to_string));
+        let process = Process::spawn(&program.path(), &args, None, dir.path(), &dir.path().join("log"))
+            .expect("a server");
         let mut server = Server { _process: process, client: Client::connect(dir.path()), dir };
         server.wait_for_info("\nloading:0");
         if program == Program::Redis7 {
@@ -166,15 +155,8 @@ impl Server {
     }
 }
 
-fn wait_for<T>(what: &str, mut attempt: impl FnMut() -> Option<T>) -> T {
-    let deadline = Instant::now() + TIMEOUT;
-    loop {
-        if let Some(found) = attempt() {
-            return found;
-        }
-        assert!(Instant::now() < deadline, "waited in vain for {what}");
-        std::thread::sleep(Duration::from_millis(10));
-    }
+fn wait_for<T>(what: &str, attempt: impl FnMut() -> Option<T>) -> T {
+    wait::blocking_until(&format!("there is {what}"), TIMEOUT, attempt).unwrap()
 }
 
 /// Decodes a complete reply.

@@ -1,41 +1,39 @@
-//! Deployments of real processes for the tests: data nodes and Sentinels on free ports, in a folder that is removed
-//! with them.
+//! A client that keeps replies as they are, and servers that start from the files that a test has written.
 
-use std::fs;
-use std::net::TcpListener;
+use std::cell::RefCell;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::process::Child;
+use std::time::Duration;
 
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
+use nix::sys::signal::Signal;
+use redoubt_harness::binaries::find_in_path;
+use redoubt_harness::ports::PortLease;
+use redoubt_harness::{process, wait};
 use redoubt_net::blocking::Connection;
 use redoubt_net::tls::Certificates;
 use redoubt_net::values::{Limits, ReadError};
 use redoubt_wire::resp::value::Value;
 
-const SERVER: &str = "redis-server";
 pub const OURS: &str = env!("CARGO_BIN_EXE_redoubt-sentinel");
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A port that nobody listens on, outside the range from which outgoing connections take theirs.
+thread_local! {
+    /// The ports of the test that runs on this thread.
+    static LEASES: RefCell<Vec<PortLease>> = RefCell::default();
+}
+
+/// A port that nobody listens on, and that no other test gets until this one ends.
 pub fn free_port() -> u16 {
-    for _ in 0..1000 {
-        let port = rand::random_range(10_000..32_000);
-        if TcpListener::bind(("127.0.0.1", port)).is_ok() {
-            return port;
-        }
-    }
-    panic!("no free port");
+    let lease = PortLease::take().unwrap();
+    let port = lease.port();
+    LEASES.with_borrow_mut(|leases| leases.push(lease));
+    port
 }
 
 /// Waits until `done` returns true.
+#[track_caller]
 pub fn wait_for(what: &str, mut done: impl FnMut() -> bool) {
-    let end = Instant::now() + TIMEOUT;
-    while !done() {
-        assert!(Instant::now() < end, "timed out waiting for {what}");
-        std::thread::sleep(Duration::from_millis(2));
-    }
+    wait::blocking_until(&format!("there is {what}"), TIMEOUT, || done().then_some(())).unwrap();
 }
 
 /// A connection of a client.
@@ -103,139 +101,35 @@ pub struct Process {
     pub port: u16,
     pub file: PathBuf,
     program: PathBuf,
-    child: Child,
+    process: process::Process,
 }
 
 impl Process {
+    /// Starts a program, which is looked up on the search path unless it is ours.
     pub fn start(program: &str, port: u16, file: PathBuf) -> Process {
-        let program = PathBuf::from(program);
-        let child = spawn(&program, &file);
-        Process { port, file, program, child }
+        let program = find_in_path(program).expect(program);
+        Process { process: spawn(&program, &file), port, file, program }
     }
 
-    /// Wraps a process that the test started itself, so that it too ends with the test.
+    /// Wraps a Sentinel that the test started itself, so that it too ends with the test.
     pub fn adopt(child: Child, port: u16, file: PathBuf) -> Process {
-        Process { port, file, program: PathBuf::new(), child }
+        Process { process: process::Process::adopt(child, OURS.as_ref()), port, file, program: OURS.into() }
     }
 
     pub fn signal(&self, signal: Signal) {
-        kill(Pid::from_raw(self.child.id() as i32), signal).expect("our child");
+        self.process.signal(signal).unwrap();
     }
 
     pub fn kill(&mut self) {
-        self.child.kill().expect("our child");
-        self.child.wait().expect("our child");
+        self.process.kill().unwrap();
     }
 
     pub fn restart(&mut self) {
-        self.child = spawn(&self.program, &self.file);
+        self.process = spawn(&self.program, &self.file);
     }
 }
 
-impl Drop for Process {
-    fn drop(&mut self) {
-        // Ignore errors: nothing more can be done if killing the child fails.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
-}
-
-fn spawn(program: &Path, file: &Path) -> Child {
-    let mut command = Command::new(program);
-    command.arg(file).stdout(Stdio::null()).stderr(Stdio::null());
-    command.spawn().expect("the program starts")
-}
-
-/// One master, two replicas, and Sentinels that watch them as `m`.
-pub struct Deployment {
-    pub nodes: Vec<Process>,
-    pub sentinels: Vec<Process>,
-    pub folder: tempfile::TempDir,
-}
-
-impl Deployment {
-    /// Starts a deployment, and returns when all servers know each other. `programs` are the Sentinels' programs;
-    /// `lines` go into their files.
-    pub fn start(programs: &[&str], lines: &str) -> Deployment {
-        let folder = tempfile::tempdir().expect("a folder");
-        let mut nodes: Vec<Process> = Vec::new();
-        for n in 0..3 {
-            let port = free_port();
-            let dir = folder.path().join(format!("node{n}"));
-            fs::create_dir(&dir).expect("a folder");
-            let mut conf = format!(
-                "port {port}\nbind 127.0.0.1\nsave \"\"\ndir {}\nrepl-diskless-sync-delay 0\n",
-                dir.display()
-            );
-            if let Some(master) = nodes.first() {
-                conf += &format!("replicaof 127.0.0.1 {}\n", master.port);
-            }
-            let file = dir.join("redis.conf");
-            fs::write(&file, conf).expect("a file");
-            nodes.push(Process::start(SERVER, port, file));
-        }
-        for replica in &nodes[1..] {
-            wait_for("replication", || info(replica.port).contains("master_link_status:up"));
-        }
-        let sentinels = programs
-            .iter()
-            .enumerate()
-            .map(|(s, program)| {
-                let port = free_port();
-                let file = folder.path().join(format!("sentinel{s}.conf"));
-                let conf = format!(
-                    "port {port}\nbind 127.0.0.1\ndir {0}\nlogfile {0}/sentinel{s}.log\n\
-                     sentinel monitor m 127.0.0.1 {1} 2\nsentinel down-after-milliseconds m 1000\n\
-                     sentinel failover-timeout m 20000\n{lines}",
-                    folder.path().display(),
-                    nodes[0].port
-                );
-                fs::write(&file, conf).expect("a file");
-                Process::start(program, port, file)
-            })
-            .collect();
-        let deployment = Deployment { nodes, sentinels, folder };
-        deployment.wait_until_settled();
-        deployment
-    }
-
-    fn wait_until_settled(&self) {
-        for s in &self.sentinels {
-            wait_for("discovery", || {
-                let Some(master) = ask(s.port, "SENTINEL MASTER m") else { return false };
-                let others = (self.sentinels.len() - 1).to_string();
-                let Some(replicas) = ask(s.port, "SENTINEL REPLICAS m") else { return false };
-                let known = replicas.as_slice().unwrap_or_default();
-                field(&master, "num-other-sentinels") == others
-                    && field(&master, "flags") == "master"
-                    && known.len() == 2
-                    && known
-                        .iter()
-                        .all(|r| field(r, "flags") == "slave" && field(r, "master-link-status") == "ok")
-            });
-        }
-    }
-
-    /// The master's port as a Sentinel reports it to clients.
-    pub fn told(&self, s: usize) -> Option<u16> {
-        let addr = ask(self.sentinels[s].port, "SENTINEL GET-MASTER-ADDR-BY-NAME m")?;
-        texts(&addr).get(1)?.parse().ok()
-    }
-
-    /// Waits until all Sentinels report the same new master and it takes writes, and returns its index.
-    pub fn wait_for_new_master(&self, old: usize) -> usize {
-        let old_port = self.nodes[old].port;
-        let mut new = 0;
-        wait_for("a new master", || {
-            new =
-                (0..self.sentinels.len()).find_map(|s| self.told(s).filter(|p| *p != old_port)).unwrap_or(0);
-            new != 0 && ask(new, "SET k v").is_some_and(|v| text(&v) == "OK")
-        });
-        wait_for("agreement", || (0..self.sentinels.len()).all(|s| self.told(s) == Some(new)));
-        self.nodes.iter().position(|n| n.port == new).expect("one of ours")
-    }
-}
-
-pub fn info(port: u16) -> String {
-    ask(port, "INFO replication").map(|v| text(&v)).unwrap_or_default()
+fn spawn(program: &Path, file: &Path) -> process::Process {
+    process::Process::spawn(program, &[file.display().to_string()], None, ".".as_ref(), "/dev/null".as_ref())
+        .unwrap()
 }

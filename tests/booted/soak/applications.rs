@@ -42,9 +42,8 @@ impl Applications {
         symlink(node_modules(), folder.join("node_modules")).unwrap();
         run(site, "fill");
         let start = |library: &str, interpreter: &PathBuf, words: [&str; 2]| {
-            let (program, args) = site.net.host(3).enter(interpreter, &words.map(String::from)).unwrap();
             let log = folder.join(format!("{library}.log"));
-            (Process::spawn(&program, &args, None, &folder, &log).unwrap(), log)
+            (site.net.host(3).start(interpreter, &words.map(String::from), &folder, &log).unwrap(), log)
         };
         let mut all = Applications(vec![start("redis_py", &python(), ["soak.py", "write"])]);
         all.0.extend(["ioredis", "node_redis"].map(|library| start(library, &node, ["soak.js", library])));

@@ -46,11 +46,7 @@ pub struct Round {
 
 #[track_caller]
 pub fn until(what: &str, mut holds: impl FnMut() -> bool) {
-    let start = Instant::now();
-    while !holds() {
-        assert!(start.elapsed() < LIMIT / 2, "waited in vain until {what}");
-        std::thread::sleep(PAUSE);
-    }
+    redoubt_harness::wait::blocking_until(what, LIMIT / 2, || holds().then_some(())).unwrap();
 }
 
 impl Round {

@@ -13,7 +13,7 @@ use nix::sys::signal::Signal;
 use redoubt_harness::binaries::{self, Binaries};
 use redoubt_harness::compare::disks::Health;
 use redoubt_harness::compare::hosts::{Hosts, agent_dir};
-use redoubt_harness::compare::init::{CONFIGURATION, OUTPUT, STATE, agent_config, copy_files};
+use redoubt_harness::compare::init::{CONFIGURATION, OUTPUT, STATE, Unit, agent_config, copy_files};
 use redoubt_harness::logins::{self, Registered};
 use redoubt_harness::netns::{CLIENTS_VIP, Net};
 use redoubt_harness::process::Process;
@@ -203,19 +203,15 @@ impl Site {
         let log = self.hosts.folder.join(format!("{}-{unit}.log", self.name(host)));
         let process = if unit == AGENT {
             let file = self.agent_file(host);
-            let dir = file.parent().unwrap();
-            if fs::create_dir(dir).is_ok() {
+            if fs::create_dir(file.parent().unwrap()).is_ok() {
                 fs::write(&file, agent_config(&self.hosts, host).unwrap()).unwrap();
             }
-            self.hosts.place(host, 0).spawn(&binaries::vip_hook().unwrap(), &[AGENT.into()], None, dir, &log)
+            self.hosts.spawn_agent(host, &binaries::vip_hook().unwrap(), &log)
         } else {
-            let (dir, Binaries { node, sentinel }) =
-                (self.volume(host).join(unit), Binaries::locate(None, None).unwrap());
-            fs::create_dir_all(&dir).unwrap();
-            fs::create_dir_all(self.hosts.run_of(host).join("redoubt").join(unit)).unwrap();
-            let file = self.file(host, &format!("{unit}.conf")).display().to_string();
-            let place = self.hosts.place_below("/proc/self/cwd/../../../../..", host, 0);
-            place.spawn(if unit == "sentinel" { &sentinel } else { &node }, &[file], None, &dir, &log)
+            let Unit { file, dir, place } = Unit::prepare(&self.hosts, host, unit).unwrap();
+            let Binaries { node, sentinel } = Binaries::locate(None, None).unwrap();
+            let program = if unit == "sentinel" { sentinel } else { node };
+            place.spawn(&program, &[file.display().to_string()], None, &dir, &log)
         };
         self.machines[host].programs.insert(unit.into(), process.unwrap());
     }

@@ -15,10 +15,6 @@ fn node(host: usize) -> String {
     format!("10.0.0.{}:6379", host + 1)
 }
 
-fn program_of(name: &str) -> PathBuf {
-    binaries::built(if name == SENTINEL { "redoubt-sentinel" } else { "redoubt-node" }).unwrap()
-}
-
 impl Site {
     fn names(&self) -> Vec<&'static str> {
         [NODE, "node-6380.conf", SENTINEL]
@@ -52,10 +48,7 @@ impl Site {
 
     fn move_paths(&self, host: usize) {
         for name in self.names() {
-            self.edit(host, name, |text| {
-                text.replace("/etc/redoubt", self.folder(host).to_str().unwrap())
-                    .replace("/run/redoubt", "run")
-            });
+            self.edit(host, name, |text| self.with_own_paths(host, &text));
         }
     }
 
@@ -72,12 +65,11 @@ impl Site {
             let script = format!(r#"mount --bind -o {mode} "$1" "$1" && exec "$0" "$1/{name}""#);
             let paths = [program_of(name), folder].map(|path| path.display().to_string());
             let args = ["-m", "sh", "-c", &script, &paths[0], &paths[1]].map(String::from);
-            let (program, args) = self.net.host(host).enter(Path::new("unshare"), &args).unwrap();
             let log = self.scratch.path().join(format!("{host}-{name}.log"));
-            self.programs
-                .entry(host)
-                .or_default()
-                .insert(name.into(), Process::spawn(&program, &args, None, &dir, &log).unwrap());
+            self.programs.entry(host).or_default().insert(
+                name.into(),
+                self.net.host(host).start(Path::new("unshare"), &args, &dir, &log).unwrap(),
+            );
         }
     }
 

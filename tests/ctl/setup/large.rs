@@ -4,8 +4,6 @@ use std::fs;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use redoubt_harness::process::Process;
-
 use super::{DESK, Site, new_folder, on_a_site};
 use crate::large::{alone, fill, tell};
 use crate::{Run, ctl, node, repeats};
@@ -69,8 +67,7 @@ async fn restore_into(site: &mut Site, mode: &str, ports: &[u16]) {
     fs::hard_link(snapshot, dir.join("dump.rdb")).unwrap();
     fs::write(dir.join("redoubtctl.conf"), "address 127.0.0.1:7000\n").unwrap();
     let args = ["--port", "7000", "--save", ""].map(String::from);
-    let (program, args) = site.net.host(DESK).enter(&node(), &args).unwrap();
-    let _model = Process::spawn(&program, &args, None, &dir, &dir.join("log")).unwrap();
+    let _model = site.net.host(DESK).start(&node(), &args, &dir, &dir.join("log")).unwrap();
     let [model, target] = [dir, site.folder(0)].map(|it| it.join("redoubtctl.conf").display().to_string());
     site.until(&format!("verify @{model} @{target} --dry-run"), 0, "").await;
     let (verified, peak_kib) =

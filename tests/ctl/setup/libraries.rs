@@ -193,9 +193,12 @@ impl Running {
             "rs" => build_rust(&folder),
             _ => on_path("ruby"),
         };
-        let (program, args) = site.net.host(DESK).enter(&interpreter, &[name.into()]).unwrap();
         let log = site.scratch.path().join(format!("{name}.log"));
-        Running { name, process: Process::spawn(&program, &args, None, &folder, &log).unwrap(), log }
+        Running {
+            name,
+            process: site.net.host(DESK).start(&interpreter, &[name.into()], &folder, &log).unwrap(),
+            log,
+        }
     }
 
     pub fn acknowledged(&self) -> Vec<String> {

@@ -3,10 +3,9 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use redoubt_harness::process::Process;
-use redoubt_harness::{binaries, wait};
+use redoubt_harness::wait;
 
-use super::{LIMIT, Site, new_folder, on_a_site};
+use super::{LIMIT, Site, new_folder, on_a_site, program_of};
 use crate::run;
 
 fn field<'a>(info: &'a str, name: &str) -> &'a str {
@@ -61,12 +60,11 @@ impl Site {
     /// Kills the node that has the file `name`, and starts it again in its folder.
     fn restart_node(&mut self, host: usize, name: String) {
         let file = self.folder(host).join(&name).display().to_string();
-        let (program, args) =
-            self.net.host(host).enter(&binaries::built("redoubt-node").unwrap(), &[file]).unwrap();
         let programs = self.programs.get_mut(&host).unwrap();
         let dir = fs::read_link(format!("/proc/{}/cwd", programs[&name].pid())).unwrap();
         programs.remove(&name);
-        programs.insert(name, Process::spawn(&program, &args, None, &dir, &dir.join("log")).unwrap());
+        let process = self.net.host(host).start(&program_of(&name), &[file], &dir, &dir.join("log"));
+        programs.insert(name, process.unwrap());
     }
 
     /// Requires the keys, and two masters with one replica each on each of so many hosts.

@@ -291,10 +291,10 @@ impl<'a> Injector<'a> {
     async fn inject(&mut self, active: &mut Active, random: &mut impl Rng) -> Result<()> {
         let Active { fault, seats, hosts, region: FaultRegion { victims, .. }, tasks, .. } = active;
         match fault.action {
-            Action::Kill | Action::KillSome => self.kill(victims)?,
+            Action::Kill | Action::KillSome => self.stage.kill(victims)?,
             Action::Damage => self.damage(fault, victims, hosts, random)?,
             Action::KillHost | Action::PowerCut => {
-                self.kill(victims)?;
+                self.stage.kill(victims)?;
                 self.stage.agents.retain(|host, _| !hosts.contains(host));
             }
             Action::KillAgent => self.stage.agents.retain(|host, _| !hosts.contains(host)),

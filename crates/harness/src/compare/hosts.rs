@@ -150,7 +150,7 @@ impl Hosts {
     }
 
     /// Like `place`, for a program that sees the round's folder as `round`.
-    pub fn place_below(&self, round: &str, host: usize, port: u16) -> Location {
+    pub(super) fn place_below(&self, round: &str, host: usize, port: u16) -> Location {
         let mut prefix =
             vec![LOGS_IN_UTC.into(), format!("REDOUBT_VIP_CONFIG={round}/{}/vip-hook.yaml", agent_dir(host))];
         let mut libraries = Vec::new();

@@ -12,7 +12,7 @@ use std::fs::{self, File};
 use std::net::SocketAddr;
 use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Output, Stdio};
+use std::process::{Command, Output};
 
 use futures_util::future::try_join_all;
 use redoubt_wire::quoting::{quote, split};
@@ -22,7 +22,7 @@ use super::hosts::{Hosts, ROUND, agent_dir, make_folder, mount, name_of, run_dir
 use super::results::Mode;
 use super::round::Order;
 use super::scenario::SITES;
-use crate::binaries::{Binaries, is_ours};
+use crate::binaries::{self, Binaries, is_ours};
 use crate::cluster::{LIMIT, Topology};
 use crate::deployment::MASTER_NAME;
 use crate::error::{LabError, Result};
@@ -30,7 +30,7 @@ use crate::logins::{self, Registered};
 use crate::netns::INTERFACE;
 use crate::ports::PortLease;
 use crate::scratch::Scratch;
-use crate::server::{Server, ServerSpec};
+use crate::server::{Location, Server, ServerSpec};
 use crate::tool::output_of;
 use crate::vip::site::{NODE_PORT, SENTINEL_PORT};
 use crate::wait;
@@ -58,6 +58,28 @@ pub(super) struct Installed {
 pub(super) struct Held {
     _logins: Registered,
     _ports: Vec<PortLease>,
+}
+
+/// A node or a Sentinel on its host, as systemd would start it.
+pub struct Unit {
+    pub file: PathBuf,
+    /// The working directory.
+    pub dir: PathBuf,
+    pub place: Location,
+}
+
+impl Unit {
+    /// Makes the folders of the server whose file and folders are called `name`.
+    pub fn prepare(hosts: &Hosts, host: usize, name: &str) -> Result<Unit> {
+        let disk = hosts.disk_of(host);
+        let (file, dir) =
+            (disk.join(CONFIGURATION).join(format!("{name}.conf")), disk.join(STATE).join(name));
+        make_folder(&dir)?;
+        make_folder(&hosts.run_of(host).join("redoubt").join(name))?;
+        let depth = dir.strip_prefix(&hosts.folder).map_or(0, |below| below.iter().count());
+        let place = hosts.place_below(&format!("/proc/self/cwd{}", "/..".repeat(depth)), host, 0);
+        Ok(Unit { file, dir, place })
+    }
 }
 
 struct Installer<'a> {
@@ -179,12 +201,7 @@ impl Installer<'_> {
         port: u16,
     ) -> Result<Server> {
         let (Order { scenario, mode, .. }, disk) = (self.order, self.hosts.disk_of(host));
-        let (file, dir) =
-            (disk.join(CONFIGURATION).join(format!("{unit}.conf")), disk.join(STATE).join(&unit));
-        make_folder(&dir)?;
-        make_folder(&self.hosts.run_of(host).join("redoubt").join(&unit))?;
-        let depth = dir.strip_prefix(&self.hosts.folder).map_or(0, |below| below.iter().count());
-        let mut place = self.hosts.place_below(&format!("/proc/self/cwd{}", "/..".repeat(depth)), host, port);
+        let Unit { file, dir, mut place } = Unit::prepare(self.hosts, host, &unit)?;
         place.addr = Some(SocketAddr::new(self.hosts.address(host), port));
         place.prefix.insert(0, "REDOUBT_SHUTDOWN_ON_SIGTERM=failover".into());
 
@@ -232,22 +249,17 @@ impl Installer<'_> {
     }
 }
 
-/// `redoubtctl` with this configuration, and with none of the user's own.
+/// `redoubtctl` in the round's folder.
 fn ctl_command(program: &Path, hosts: &Hosts, configuration: &Path) -> Command {
-    let mut ctl = Command::new(program);
-    ctl.current_dir(&hosts.folder).env_clear().env("REDOUBTCTL_CONFIG", configuration);
+    let mut ctl = binaries::ctl_command(program, configuration);
+    ctl.current_dir(&hosts.folder);
     ctl
 }
 
 /// Runs `redoubtctl` on the deployment.
 pub(super) async fn run_ctl(program: &Path, hosts: &Hosts, words: &[impl AsRef<OsStr>]) -> Result<Output> {
     let mut ctl = tokio::process::Command::from(ctl_command(program, hosts, &ctl_file(hosts)));
-    ctl.args(words)
-        .stdin(Stdio::null())
-        .kill_on_drop(true)
-        .output()
-        .await
-        .map_err(LabError::file("run", program))
+    ctl.args(words).kill_on_drop(true).output().await.map_err(LabError::file("run", program))
 }
 
 /// The folder in which `init` has written a host's files.

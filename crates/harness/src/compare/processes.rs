@@ -13,21 +13,24 @@ use super::disks::empty_volume;
 use super::faults::{Injector, Step, is_among, named};
 use super::results::Mode;
 use super::schedule::{Action, Fault};
-use super::stage::ASK_LIMIT;
+use super::stage::{ASK_LIMIT, Stage};
 use crate::cluster::LIMIT;
 use crate::error::Result;
 use crate::process::describe;
 use crate::server::Server;
 use crate::wait;
 
-impl Injector<'_> {
-    pub fn kill(&mut self, victims: &[String]) -> Result<()> {
+impl Stage {
+    /// Kills the servers of these names at one moment.
+    pub(super) fn kill(&mut self, victims: &[String]) -> Result<()> {
         // Signal all victims first: `kill` waits for one process to exit, which would let the next victim live that much
         // longer.
-        named(self.stage, victims).try_for_each(|server| server.running()?.signal(Signal::SIGKILL))?;
-        named(self.stage, victims).try_for_each(Server::kill)
+        named(self, victims).try_for_each(|server| server.running()?.signal(Signal::SIGKILL))?;
+        named(self, victims).try_for_each(Server::kill)
     }
+}
 
+impl Injector<'_> {
     /// Cuts the power of hosts, and lets them return one by one in a random order. Some lose their power again while
     /// the others return.
     pub async fn black_out(&mut self, fault: &Fault, hosts: &[usize], random: &mut impl Rng) -> Result<()> {
@@ -61,7 +64,7 @@ impl Injector<'_> {
     fn cut_power(&mut self, hosts: &[usize], random: &mut impl Rng) -> Result<Vec<String>> {
         self.note_crashes();
         let names = self.names_at(&self.stage.seats_on(hosts), Server::is_up);
-        self.kill(&names)?;
+        self.stage.kill(&names)?;
         self.stage.agents.retain(|host, _| !hosts.contains(host));
         for host in hosts.iter().copied() {
             self.stage.hosts.wipe_run(host)?;
@@ -184,7 +187,7 @@ impl Injector<'_> {
         hosts: &[usize],
         random: &mut impl Rng,
     ) -> Result<()> {
-        self.kill(victims)?;
+        self.stage.kill(victims)?;
         for host in hosts {
             let harm = fault.how.unwrap_or_else(|| Harm::ALL[random.random_range(0..Harm::ALL.len())]);
             let (seats, ending) = (self.stage.seats_on(&[*host]), fault.file.as_deref().unwrap_or_default());

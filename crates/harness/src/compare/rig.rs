@@ -6,7 +6,6 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use futures_util::future::{join_all, try_join_all};
-use nix::sys::signal::Signal;
 use rand::Rng;
 
 use super::System;
@@ -78,10 +77,9 @@ impl Rig {
         if end == End::Stop {
             return try_join_all(self.servers_mut(hosts).map(Server::terminate)).await.map(|_| 0);
         }
-        self.servers_on(hosts)
-            .filter(|server| server.is_up())
-            .try_for_each(|server| server.running()?.signal(Signal::SIGKILL))?;
-        self.servers_mut(hosts).try_for_each(Server::kill)?;
+        let running = self.servers_on(hosts).filter(|server| server.is_up());
+        let names = Vec::from_iter(running.map(|server| server.name().to_string()));
+        self.0.kill(&names)?;
         if end == End::Kill {
             return Ok(0);
         }

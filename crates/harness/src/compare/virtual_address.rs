@@ -11,10 +11,16 @@ use super::round::Order;
 use super::stage::Stage;
 use crate::error::{LabError, Result};
 use crate::netns::{CLIENTS_VIP, INTERFACE, Prober};
+use crate::process::Process;
 use crate::vip::holders::{Answer, Holders};
 use crate::vip::site::{NODE_PORT, PROBE_PERIOD, VIP, agent_config, write_recipe};
 
 impl Hosts {
+    /// Starts a host's agent, whose folder has its configuration.
+    pub fn spawn_agent(&self, host: usize, hook: &Path, log: &Path) -> Result<Process> {
+        self.place(host, 0).spawn(hook, &["agent".into()], None, &self.folder.join(agent_dir(host)), log)
+    }
+
     pub(super) fn virtual_address(&self) -> SocketAddr {
         SocketAddr::new(if self.have_two_networks { CLIENTS_VIP } else { VIP }, NODE_PORT)
     }
@@ -55,7 +61,7 @@ impl Stage {
             agent_config(sentinels, net.host(host).address, &[VIP], &own_dir)
         };
         std::fs::write(dir.join("vip-hook.yaml"), config).map_err(LabError::file("write into", &dir))?;
-        let agent = self.hosts.place(host, 0).spawn(hook, &["agent".into()], None, &dir, &dir.join("log"))?;
+        let agent = self.hosts.spawn_agent(host, hook, &dir.join("log"))?;
         self.agents.insert(host, agent);
         Ok(())
     }

@@ -19,7 +19,7 @@ mod wiring;
 use std::fs::File;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::os::fd::AsRawFd;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
@@ -32,6 +32,7 @@ pub use prober::{Heard, Prober};
 use redoubt_vip_hook::platform::frames::Mac;
 
 use crate::error::{LabError, Result};
+use crate::process::Process;
 use crate::tool::output_of;
 
 /// The environment variable that is set for a test that runs inside its namespaces.
@@ -382,13 +383,13 @@ impl Host {
         self.namespace.command(program)
     }
 
-    /// Like `command`, for [`Process::spawn`](crate::process::Process::spawn): returns the program to start and its
-    /// arguments.
-    pub fn enter(&self, program: &Path, args: &[String]) -> Result<(PathBuf, Vec<String>)> {
+    /// Starts a program in this host, as [`Process::spawn`] does.
+    pub fn start(&self, program: &Path, args: &[String], dir: &Path, log: &Path) -> Result<Process> {
         let [nsenter, options @ ..] = self.prefix();
         let nsenter = crate::binaries::find_in_path(&nsenter)
             .ok_or_else(|| LabError::Other("there is no nsenter: install util-linux".into()))?;
-        Ok((nsenter, [&options[..], &[program.display().to_string()], args].concat()))
+        let words = [&options[..], &[program.display().to_string()], args].concat();
+        Process::spawn(&nsenter, &words, None, dir, log)
     }
 
     /// Runs iproute2's `ip` in this host and returns what it printed.

@@ -252,8 +252,7 @@ impl Site {
         let config = format!("REDOUBT_VIP_CONFIG={}", dir.join("vip-hook.yaml").display());
         let mut words = vec![config, program.display().to_string()];
         words.extend(args.iter().map(|arg| arg.to_string()));
-        let (program, args) = self.net.host(host).enter(Path::new("/usr/bin/env"), &words)?;
-        Process::spawn(&program, &args, None, dir, &dir.join(format!("{name}.log")))
+        self.net.host(host).start(Path::new("/usr/bin/env"), &words, dir, &dir.join(format!("{name}.log")))
     }
 
     /// Starts the node of a host, again or for the first time.
