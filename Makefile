@@ -50,7 +50,7 @@ HOST_PROGRAMS := redoubt-node redoubt-sentinel redoubt-vip-hook redoubtctl
 # The shell looks for it, since `$(wildcard)` would overlook what the same run of make has built.
 PROGRAMS = $(HOST_PROGRAMS) $(shell test -e "$(BUILD)/redoubt-lab" && echo redoubt-lab)
 ALL_PROGRAMS := $(HOST_PROGRAMS) redoubt-lab
-DEMO_PROGRAMS := redoubt-node redoubt-sentinel redoubtctl redoubt-demo
+DEMO_PACKAGES := redoubt-node redoubt-sentinel redoubt-ctl redoubt-harness
 UNITS := $(notdir $(wildcard $(addprefix configs/systemd/*.,service socket timer)))
 # Never overwritten: they are the operator's.
 CONFIGURATION := node-6379.conf sentinel.conf
@@ -72,20 +72,19 @@ all: tools
 lab: tools
 	$(CARGO) build --profile dist --locked $(ALL_PROGRAMS:%=--bin %)
 
-# Cargo gives crates the features that tests need only in a build that has a test. With one small test, `cargo test` can use
-# all that is built here.
+# Naming the packages keeps out the features that only the lab asks of their dependencies.
 .PHONY: quick
 quick: tools
-	$(CARGO) build --locked $(DEMO_PROGRAMS:%=--bin %) --test floors
+	$(CARGO) build --profile demo --locked $(DEMO_PACKAGES:%=--package %)
 
 .PHONY: demo
 demo: quick
-	"$(TARGET)/debug/redoubt-demo" demo --init
+	"$(TARGET)/demo/redoubt-demo" demo --init
 
 .PHONY: up
 up: quick
-	@printf 'To use the programs below in another terminal:\n  export PATH="%s:$$PATH"\n' "$$(realpath "$(TARGET)/debug")"
-	@"$(TARGET)/debug/redoubt-demo" up --init --mode $(MODE) --console --archive --restart-after-ms 15000
+	@printf 'To use the programs below in another terminal:\n  export PATH="%s:$$PATH"\n' "$$(realpath "$(TARGET)/demo")"
+	@"$(TARGET)/demo/redoubt-demo" up --init --mode $(MODE) --console --archive --restart-after-ms 15000
 
 .PHONY: site
 site:
@@ -96,7 +95,7 @@ screenshot: export PATH := $(PATH):$(shell realpath -m "$(TARGET)/peers/path")
 screenshot: quick
 	@{ command -v chromium && command -v redis-cli && test -d "$(TARGET)/npm/node_modules/playwright-core"; } >/dev/null || \
 	    { echo "make screenshot: needs chromium, redis-cli and playwright-core: run 'tests/setup --full' first" >&2; exit 1; }
-	NODE_PATH="$(TARGET)/npm/node_modules" node docs/screenshot.js "$(TARGET)/debug/redoubt-demo" \
+	NODE_PATH="$(TARGET)/npm/node_modules" node docs/screenshot.js "$(TARGET)/demo/redoubt-demo" \
 	    "$$(command -v chromium)" docs/console.png
 
 # Programs that BUILD names are measured as they are.
