@@ -1,4 +1,7 @@
-//! Plain tables: the first column flush left, the figures flush right.
+//! Tables for the terminal and for Markdown: the first column flush left, the figures flush right.
+
+use comfy_table::CellAlignment;
+use comfy_table::presets::NOTHING;
 
 /// A table under construction.
 #[derive(Debug)]
@@ -41,27 +44,15 @@ pub fn markdown_text(text: &str) -> String {
 
 impl std::fmt::Display for Table {
     fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let columns = self.rows.iter().map(Vec::len).max().unwrap_or(0);
-        let width = |column: usize| {
-            self.rows
-                .iter()
-                .filter_map(|row| row.get(column))
-                .map(|cell| cell.chars().count())
-                .max()
-                .unwrap_or(0)
-        };
-        let widths: Vec<usize> = (0..columns).map(width).collect();
-        for row in &self.rows {
-            let mut line = String::new();
-            for (column, cell) in row.iter().enumerate() {
-                line += &match column {
-                    0 => format!("{cell:<width$}", width = widths[0]),
-                    _ => format!("  {cell:>width$}", width = widths[column]),
-                };
+        let mut table = comfy_table::Table::new();
+        table.load_style(NOTHING).add_rows(&self.rows);
+        for (index, column) in table.column_iter_mut().enumerate() {
+            column.set_padding((0, 2));
+            if index > 0 {
+                column.set_cell_alignment(CellAlignment::Right);
             }
-            writeln!(out, "{}", line.trim_end())?;
         }
-        Ok(())
+        writeln!(out, "{}", table.trim_fmt())
     }
 }
 

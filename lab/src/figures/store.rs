@@ -119,7 +119,7 @@ impl Store<'_> {
         let folder = self.folder.join(&step.name);
         if folder.exists() {
             // The logs of an attempt that failed may be the only trace of a rare fault.
-            let aside = format!("{}.before-{}", step.name, chrono::Utc::now().timestamp_millis());
+            let aside = format!("{}.before-{}", step.name, jiff::Timestamp::now().as_millisecond());
             fs::rename(&folder, self.folder.join(aside)).map_err(LabError::file("rename", &folder))?;
         }
         fs::create_dir_all(&folder).map_err(LabError::file("create", &folder))?;

@@ -139,8 +139,7 @@ impl Report<'_> {
             }
         }
         let machine = &comparison.machine;
-        let started =
-            chrono::DateTime::from_timestamp(comparison.started_unix_s as i64, 0).unwrap_or_default();
+        let started = jiff::Timestamp::from_second(comparison.started_unix_s as i64).unwrap_or_default();
         Report {
             verdict: verdict::of(&series),
             warning: late_warning(comparison.series.iter().flat_map(|series| &series.rounds)),
@@ -149,7 +148,7 @@ impl Report<'_> {
             scenario: &comparison.scenario,
             command: &comparison.command,
             seed: comparison.seed,
-            started: started.format("%Y-%m-%d %H:%M UTC").to_string(),
+            started: started.strftime("%Y-%m-%d %H:%M UTC").to_string(),
             lab_version: &comparison.lab_version,
             machine: format!(
                 "{}, {}, {:.0} GiB, {}",

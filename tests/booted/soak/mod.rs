@@ -68,7 +68,7 @@ async fn soak(mode: &str) {
     let (mut random, mut usage, mut event) =
         (StdRng::seed_from_u64(seed), Usage::default(), "the upgrade".to_owned());
     for round in 1.. {
-        println!("{} {:5} s: {event}", chrono::Utc::now().format("%T"), start.elapsed().as_secs());
+        println!("{} {:5} s: {event}", jiff::Timestamp::now().strftime("%T"), start.elapsed().as_secs());
         applications.go_on().await;
         heals(&mut site).await;
         tokio::time::sleep(REST).await;

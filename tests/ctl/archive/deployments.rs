@@ -210,7 +210,7 @@ impl Archived {
             .map(str::to_owned);
         if let Some(offer) = &offer {
             println!("{}", run.err);
-            time_ms = chrono::DateTime::parse_from_rfc3339(offer).unwrap().timestamp_millis() as u64;
+            time_ms = offer.parse::<jiff::Timestamp>().unwrap().as_millisecond() as u64;
             run = restore(time_ms).await;
         }
         run.ends(0, &[&format!("Restored {} keys", TAGS.len() * (2 + self.site.written))]);

@@ -35,7 +35,7 @@ fn now_ms() -> u64 {
 
 /// The option that names a moment.
 fn to(time_ms: u64) -> String {
-    format!("--to={}", chrono::DateTime::from_timestamp_millis(time_ms as i64).unwrap().to_rfc3339())
+    format!("--to={}", jiff::Timestamp::from_millisecond(time_ms as i64).unwrap())
 }
 
 /// A moment after all writes so far, and a tick before all later ones.

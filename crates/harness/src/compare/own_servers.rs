@@ -65,7 +65,8 @@ async fn run(servers: Servers, order: &Order, folder: &Path) -> Result<(Servers,
     let mut stage = Stage::around(servers, order, folder).await?;
     let (old, traffic) = (stage.masters[0], stage.start_load(order)?);
     traffic.flows().await?;
-    let (mut measured, history) = conduct(order, &mut stage, &traffic, &|step| println!("{step}")).await?;
+    let (mut measured, history) =
+        conduct(order, &mut stage, &traffic, &|step| std::println!("{step}")).await?;
     let (round, nodes) = (&measured.round, stage.nodes());
     // A panic keeps the servers' logs, which an error would drop with them.
     assert_eq!(round.not_recovered, None, "{:#?}", round.events);

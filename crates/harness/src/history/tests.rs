@@ -172,7 +172,7 @@ proptest! {
 }
 
 #[test]
-fn a_handover_spans_the_gap_between_two_masters() {
+fn the_longest_pause_is_that_of_one_client() {
     let acknowledged = |(client, port, done_ms): (usize, u16, u64)| Request {
         client,
         node: ([127, 0, 0, 1], port).into(),
