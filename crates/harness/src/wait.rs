@@ -27,7 +27,7 @@ pub async fn calmly_until<T, E: Display>(
     probing(what, limit, 40 * PROBE_INTERVAL, probe).await
 }
 
-/// Like `until`, for a thread without a runtime. Its probe has to return by itself.
+/// Like `calmly_until`, for a thread without a runtime. Its probe has to return by itself.
 pub fn blocking_until<T>(what: &str, limit: Duration, mut probe: impl FnMut() -> Option<T>) -> Result<T> {
     let start = Instant::now();
     loop {
@@ -41,7 +41,7 @@ pub fn blocking_until<T>(what: &str, limit: Duration, mut probe: impl FnMut() ->
                 seen: "not yet".into(),
             });
         }
-        std::thread::sleep((start.elapsed() / 6).clamp(PROBE_INTERVAL / 5, 5 * PROBE_INTERVAL));
+        std::thread::sleep((start.elapsed() / 6).clamp(PROBE_INTERVAL / 5, 40 * PROBE_INTERVAL));
     }
 }
 
