@@ -3,7 +3,7 @@
 //! The requests are redis-benchmark's where that has them: strings under random keys, and one large key for each kind
 //! of collection.
 
-/// A kind of request. Its lines are those of a [`Request`](super::loadgen::Request).
+/// A kind of request. Its lines are those of a [`Request`](redoubt_harness::loadgen::Request).
 #[derive(Debug, PartialEq, Eq)]
 pub struct Kind {
     /// The request's name on the command line and in the report.

@@ -79,7 +79,7 @@ const METHODS: &[(&str, &str)] = &[
     ),
 ];
 
-/// The method of the benchmark that `verb` names, such as `bench tls`.
+/// The method of the benchmark that `verb` names, such as `bench speed`.
 pub(super) fn of(verb: &str) -> Option<&'static str> {
     METHODS.iter().find(|(name, _)| *name == verb).map(|(_, method)| *method)
 }

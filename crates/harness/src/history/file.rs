@@ -84,8 +84,10 @@ impl History {
     }
 
     fn add(&mut self, line: &[u8], written: &mut HashSet<(u32, u64)>) -> Result<(), String> {
-        let text = str::from_utf8(line).map_err(|_| "it is not UTF-8 text: save the file as UTF-8")?;
-        let text = text.trim_start_matches('\u{feff}').trim();
+        // A history can be too large to decode as a whole, and lines of UTF-16 cannot be told apart before.
+        str::from_utf8(line).map_err(|_| "it is not UTF-8 text: save the file as UTF-8")?;
+        let text = redoubt_wire::input::text_of(line);
+        let text = text.trim();
         if text.is_empty() {
             return Ok(());
         }
