@@ -1,25 +1,32 @@
-//! The command line of `redoubt-lab`.
+//! `redoubt-lab`: the harness's verbs, and those that measure, report and simulate.
+//!
+//! [`cli`] has a file for each verb. [`mod@bench`] has the benchmarks, many of which are made of the harness's rounds.
+//! [`report`] shows what a comparison measured, and only `report/figures.rs` rounds a number. [`figures`] writes the
+//! manual's figures.
 
-// This crate's print macros replace the standard library's, as in `lib.rs`.
-#[macro_use(eprintln, print, println)]
+// This crate's print macros replace the standard library's, which panic when the reader of a pipe exits.
+#[macro_use(eprint, eprintln, print, println)]
 extern crate redoubt_vip_hook;
 
+mod bench;
 mod cli;
+mod figures;
+mod report;
+mod sim_report;
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::error::ErrorKind;
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
-use redoubt_lab::bench::bare_loop;
-use redoubt_lab::bench::clients::redis_rs;
-use redoubt_lab::launcher::Launch;
-use redoubt_lab::scratch::Scratch;
-use redoubt_lab::tls::Tls;
-use redoubt_lab::{LabError, Result, report, standing};
+use redoubt_harness::cli::{self as basic, to_the_end};
+use redoubt_harness::scratch::Scratch;
+use redoubt_harness::tls::Tls;
+use redoubt_harness::{LabError, Result};
 use redoubt_vip_hook::cli::help;
-use redoubt_vip_hook::output;
-use tokio::signal::unix::{SignalKind, signal};
+
+use crate::bench::bare_loop;
+use crate::bench::clients::redis_rs;
 
 /// Starts Redoubt deployments on this machine, breaks them, and measures what their clients notice.
 ///
@@ -36,20 +43,8 @@ struct Cli {
 
 #[derive(Subcommand, Debug)]
 enum Verb {
-    /// Show one failover: a master is killed under load, a replica takes over, the old master returns.
-    Demo(cli::demo::DemoArgs),
-    /// Start a deployment, say how to reach it, and keep it running until Ctrl-C or `down`.
-    ///
-    /// The servers end with this process, however it ends.
-    Up(cli::up::UpArgs),
-    /// Watch the servers of `up`: roles, keys, load, and each change.
-    ///
-    /// The view is live on a terminal. In a pipe, the table is printed once.
-    Status(cli::up::StatusArgs),
-    /// End a deployment of `up`, and wait until its servers are gone.
-    ///
-    /// Also removes the files of an `up` that was killed, unless it had --keep.
-    Down(cli::up::DownArgs),
+    #[command(flatten)]
+    Basic(basic::Verb),
     /// Put Sentinel mode and Cluster mode through the same faults under the same load, and write a report.
     ///
     /// Exit status: 0 if every round was measured, whatever it found; 1 if the lab failed.
@@ -69,25 +64,16 @@ enum Verb {
     /// Run it in the root of the sources. docs/figures/figures.md.in names the commands. Results are kept, so after an
     /// interruption the same command goes on.
     Figures(cli::figures::FiguresArgs),
-    /// Look into what the clients of a run did and saw.
-    #[command(subcommand)]
-    History(cli::history::HistoryVerb),
     /// Run simulated Sentinel deployments through faults and check that no rule is broken.
     Sim(cli::sim::SimArgs),
-    /// Become a server that dies with the process that asked for it.
-    #[command(name = redoubt_lab::launcher::VERB, hide = true)]
-    RunChild(Launch),
-    /// Run the round of a comparison whose folder is the working directory.
-    #[command(name = redoubt_lab::compare::round::VERB, hide = true)]
-    RunRound,
     /// Run one of the deployments that a benchmark loads in turns.
-    #[command(name = redoubt_lab::bench::turns::VERB, hide = true)]
+    #[command(name = crate::bench::turns::VERB, hide = true)]
     RunTurns,
     /// Run one of the deployments of `bench standby`.
-    #[command(name = redoubt_lab::bench::standby::VERB, hide = true)]
+    #[command(name = crate::bench::standby::VERB, hide = true)]
     RunStandby,
     /// Run the round of `bench clients` whose folder is the working directory.
-    #[command(name = redoubt_lab::bench::clients::round::VERB, hide = true)]
+    #[command(name = crate::bench::clients::round::VERB, hide = true)]
     RunClientsRound,
     /// Be the application that `bench clients` runs with the Rust crate.
     #[command(name = redis_rs::VERB, hide = true)]
@@ -114,27 +100,10 @@ enum BenchVerb {
     ///
     /// All libraries write during the same failover. One that is not installed is named and left out.
     Clients(cli::bench_clients::ClientsArgs),
-    /// Which acknowledged writes are lost in partitions, kills and hangs, with an in-sync set and without.
-    ///
-    /// All experiments take hours one by one; the rounds mostly wait, so give --jobs 8 for each core. Exit status 3: a
-    /// round with an in-sync set was not linearizable, or did not recover.
-    Loss(cli::bench_loss::LossArgs),
-    /// What clients notice of planned restarts of their master.
-    ///
-    /// Exit status 3: Redoubt lost a write, or a client saw more than a reconnect; with --rolling also a full
-    /// synchronisation, an outage, or a master that ended without a successor.
-    Restarts(cli::bench_restarts::RestartsArgs),
-    /// What waiting for the in-sync set costs in throughput and latency.
-    Insync(cli::bench_insync::InsyncArgs),
     /// What the deployment of `redoubtctl init` serves, beside systems that replicate asynchronously.
     ///
     /// All run with the same files, as far as they know the directives: TLS, passwords and append-only files.
     Throughput(cli::bench_throughput::ThroughputArgs),
-    /// How long a restart, a full synchronisation, a rewrite and a backup take with millions of keys.
-    ///
-    /// All systems run the files of `redoubtctl init` under Sentinels, and take turns. The others also get
-    /// `repl-diskless-load on-empty-db`. A replica is copied and restarted, and the master rewrites its append-only file.
-    Size(cli::bench_size::SizeArgs),
     /// What a node of a large cluster costs: connections, traffic, processor time, and syncs in a restart of all.
     ///
     /// The systems run the files of `redoubtctl init`, one after the other. Needs `ss` and a C compiler. The syncs leave
@@ -150,34 +119,17 @@ enum BenchVerb {
     Archive(cli::bench_archive::ArchiveArgs),
     /// How long the undo of a recent FLUSHALL takes from a slow bucket, with a day's archive and with a year's.
     Undo(cli::bench_undo::UndoArgs),
-    /// How long slots take to move between two masters of a cluster, and what clients notice.
-    Reshard(cli::bench_reshard::ReshardArgs),
     /// How long a client that knows a virtual address cannot write when the master's host fails, and for how long two
     /// hosts answer for the address.
     ///
     /// Hosts and client are network namespaces that this process makes; nothing it does reaches the machine's network.
     Vip(cli::bench_vip::VipArgs),
-    /// What watching many masters costs one Sentinel, and how soon it sees that one of them hangs.
-    ///
-    /// Masters and replicas are played by this process, on a loopback port each, since hundreds of real ones
-    /// would leave no processor time to measure in: they answer what a Sentinel asks, and hold no data.
-    Watch(cli::bench_watch::WatchArgs),
     /// Processor time per request, throughput and latency, one core for the server.
     Speed(cli::bench_speed::SpeedArgs),
     /// Bytes that a small key costs.
     Memory(cli::bench_memory::MemoryArgs),
-    /// The longest turns of a server while its table grows and shrinks, in processor time.
-    Pauses(cli::bench_pauses::PausesArgs),
     /// What one client notices while the server saves its dataset, and what memory the save takes.
     Saves(cli::bench_saves::SavesArgs),
-    /// How long an empty replica takes to copy two million small keys.
-    Sync(cli::bench_sync::SyncArgs),
-    /// How long `redoubtctl move` and `verify` take beside Redis's own full synchronisation, and in how much memory.
-    Move(cli::bench_move::MoveArgs),
-    /// What an idle TLS connection costs, and whether a storm of handshakes makes a master look down.
-    ///
-    /// The memory is measured for every server, the storms for the first. Exit status 3: a storm caused a failover.
-    Tls(cli::bench_tls::TlsArgs),
 }
 
 impl Verb {
@@ -185,11 +137,8 @@ impl Verb {
     fn obstacle_to_tls(&self) -> Option<&'static str> {
         match self {
             Verb::Bench(BenchVerb::Clients(_)) => Some("`bench clients` has TLS only with --init"),
-            Verb::Bench(BenchVerb::Watch(_)) => Some("the masters that `bench watch` plays do not encrypt"),
-            Verb::Bench(BenchVerb::Move(_)) => Some("`bench move` gives redoubtctl no certificates"),
             Verb::Bench(
                 BenchVerb::Throughput(_)
-                | BenchVerb::Size(_)
                 | BenchVerb::Scale(_)
                 | BenchVerb::Groups(_)
                 | BenchVerb::Standby(_)
@@ -197,7 +146,7 @@ impl Verb {
                 | BenchVerb::Undo(_),
             ) => Some("the files of `redoubtctl init` have TLS already"),
             Verb::Bench(BenchVerb::Speed(args)) if args.floor => Some("the loop of --floor does not encrypt"),
-            Verb::Demo(_) | Verb::Compare(_) | Verb::Bench(_) => None,
+            Verb::Basic(basic::Verb::Demo(_)) | Verb::Compare(_) | Verb::Bench(_) => None,
             _ => Some("only demo, compare and bench take it"),
         }
     }
@@ -227,64 +176,21 @@ fn main() -> ExitCode {
     if let Verb::Sim(args) = cli.verb {
         return args.run();
     }
-    if let Verb::RunChild(launch) = cli.verb {
-        eprintln!("redoubt-lab: {}", launch.run());
-        return ExitCode::FAILURE;
+    if let Verb::Basic(basic::Verb::RunChild(launch)) = cli.verb {
+        return basic::become_server(launch);
     }
     // The bare loop never yields, so the runtime's signal handlers would keep it from exiting.
     if let Verb::RunBareLoop { args } = &cli.verb {
         bare_loop::run(args).unwrap_or_else(|error| eprintln!("redoubt-lab: {error}"));
         return ExitCode::FAILURE;
     }
-    // Use a single-threaded runtime: servers die with the thread that started them, so that has to be the main thread.
-    let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
-        Ok(runtime) => runtime,
-        Err(error) => {
-            eprintln!("redoubt-lab: cannot start the runtime: {error}");
-            return ExitCode::FAILURE;
-        }
-    };
-    // When the first branch of the `select!` ends, the others are dropped, and with them every server and directory.
-    let outcome = runtime.block_on(async {
-        tokio::select! {
-            outcome = run(cli) => outcome,
-            interrupted = interruption() => interrupted,
-            () = output::ended() => Ok(()),
-        }
-    });
-    match outcome.and_then(|()| output::outcome().map_err(LabError::Other)) {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(LabError::Interrupted) => ExitCode::from(130),
-        Err(error) => {
-            eprintln!("redoubt-lab: {error}");
-            if let LabError::Start { .. } = error {
-                eprintln!("(with --keep, the servers' files and logs stay)");
-            }
-            if let LabError::Finding(_) = error { ExitCode::from(3) } else { ExitCode::FAILURE }
-        }
-    }
-}
-
-async fn interruption() -> Result<()> {
-    let listen = |kind| signal(kind).map_err(LabError::io("cannot listen for signals"));
-    let (mut interrupt, mut terminate, mut hangup) =
-        (listen(SignalKind::interrupt())?, listen(SignalKind::terminate())?, listen(SignalKind::hangup())?);
-    tokio::select! {
-        _ = interrupt.recv() => {}
-        _ = terminate.recv() => {}
-        _ = hangup.recv() => {}
-    }
-    Err(LabError::Interrupted)
+    to_the_end(run(cli))
 }
 
 async fn run(cli: Cli) -> Result<()> {
     let uses_tls = match cli.verb {
-        Verb::Bench(BenchVerb::Tls(_)) => true,
         // The rounds of these verbs are separate processes, which keep their certificates in the run's folder.
-        Verb::Compare(_)
-        | Verb::Bench(
-            BenchVerb::Loss(_) | BenchVerb::Restarts(_) | BenchVerb::Failover(_) | BenchVerb::Vip(_),
-        ) => false,
+        Verb::Compare(_) | Verb::Bench(BenchVerb::Failover(_) | BenchVerb::Vip(_)) => false,
         _ => cli.tls,
     };
     let certificates = uses_tls.then(|| Scratch::new(false)).transpose()?;
@@ -296,43 +202,27 @@ async fn run(cli: Cli) -> Result<()> {
 
 async fn dispatch(verb: Verb) -> Result<()> {
     match verb {
-        Verb::Demo(args) => cli::demo::run(args).await,
-        Verb::Up(args) => cli::up::run(args).await,
-        Verb::Status(args) => standing::status::show(args.id, args.once).await,
-        Verb::Down(args) => standing::down(args.id, args.all).await,
+        Verb::Basic(verb) => verb.run().await,
         Verb::RunClient { args } => redis_rs::run(&args).await.map_err(LabError::redis("cannot connect")),
         Verb::Bench(BenchVerb::Clients(args)) => cli::bench_clients::run(args).await,
         Verb::Bench(BenchVerb::Failover(args)) => cli::bench_failover::run(args).await,
         Verb::Bench(BenchVerb::Vip(args)) => cli::bench_vip::run(args).await,
-        Verb::Bench(BenchVerb::Watch(args)) => cli::bench_watch::run(args).await,
         Verb::Bench(BenchVerb::Speed(args)) => cli::bench_speed::run(args).await,
         Verb::Bench(BenchVerb::Memory(args)) => cli::bench_memory::run(args).await,
-        Verb::Bench(BenchVerb::Pauses(args)) => cli::bench_pauses::run(args).await,
         Verb::Bench(BenchVerb::Saves(args)) => cli::bench_saves::run(args).await,
-        Verb::Bench(BenchVerb::Sync(args)) => cli::bench_sync::run(args).await,
-        Verb::Bench(BenchVerb::Move(args)) => cli::bench_move::run(args).await,
-        Verb::Bench(BenchVerb::Tls(args)) => cli::bench_tls::run(args).await,
-        Verb::Bench(BenchVerb::Reshard(args)) => cli::bench_reshard::run(args).await,
         Verb::Report { folder } => report::write_again(&folder).map(|summary| print!("{summary}")),
-        Verb::Bench(BenchVerb::Loss(args)) => cli::bench_loss::run(args).await,
-        Verb::Bench(BenchVerb::Restarts(args)) => cli::bench_restarts::run(args).await,
-        Verb::Bench(BenchVerb::Insync(args)) => cli::bench_insync::run(args).await,
         Verb::Bench(BenchVerb::Throughput(args)) => cli::bench_throughput::run(args).await,
         Verb::Bench(BenchVerb::Archive(args)) => cli::bench_archive::run(args).await,
         Verb::Bench(BenchVerb::Undo(args)) => cli::bench_undo::run(args).await,
-        Verb::Bench(BenchVerb::Size(args)) => cli::bench_size::run(args).await,
         Verb::Bench(BenchVerb::Scale(args)) => cli::bench_scale::run(args).await,
         Verb::Bench(BenchVerb::Groups(args)) => cli::bench_groups::run(args).await,
         Verb::Bench(BenchVerb::Standby(args)) => cli::bench_standby::run(args).await,
-        Verb::RunStandby => redoubt_lab::bench::standby::serve().await,
+        Verb::RunStandby => crate::bench::standby::serve().await,
         Verb::Compare(args) => cli::compare::run(args).await,
         Verb::Figures(args) => cli::figures::run(args).await,
-        Verb::RunTurns => redoubt_lab::bench::turns::serve().await,
-        Verb::RunClientsRound => redoubt_lab::bench::clients::round::serve().await,
-        Verb::RunRound => redoubt_lab::compare::round::run().await,
-        Verb::History(verb) => cli::history::run(verb),
+        Verb::RunTurns => crate::bench::turns::serve().await,
+        Verb::RunClientsRound => crate::bench::clients::round::serve().await,
         Verb::RunBareLoop { args } => bare_loop::run(&args).map_err(LabError::io("the bare loop has failed")),
-        Verb::RunChild(launch) => Err(launch.run()),
         Verb::WritePages { share } => write_pages(&share).map_err(LabError::file("write to", &share)),
         Verb::Sim(_) => unreachable!("`main` runs the simulator, without a runtime"),
     }

@@ -2,15 +2,14 @@
 
 use std::process::{Command, Stdio};
 
-use redoubt_lab::client::{self, LONG_TIMEOUT};
-use redoubt_lab::cluster::LIMIT;
-use redoubt_lab::scratch::Scratch;
-use redoubt_lab::wait;
-use serde_json::Value;
+use redoubt_harness::client::{self, LONG_TIMEOUT};
+use redoubt_harness::cluster::LIMIT;
+use redoubt_harness::scratch::Scratch;
+use redoubt_harness::wait;
 use tokio::io::{AsyncBufReadExt, BufReader};
 
 pub fn lab(scratch: &Scratch, line: &str) -> Command {
-    let mut command = Command::new(redoubt_lab::binaries::built("redoubt-lab").unwrap());
+    let mut command = Command::new(redoubt_harness::binaries::built("redoubt-lab").unwrap());
     // Unset CARGO, since under cargo the lab would build the servers first.
     command
         .args(line.split(' '))
@@ -74,17 +73,6 @@ async fn up_names_a_port_that_serves_until_the_lab_is_killed() {
     write().await.unwrap();
     up.kill().await.unwrap();
     wait::until("the node is gone", LIMIT, async || write().await.err().ok_or("it serves")).await.unwrap();
-}
-
-#[test]
-fn a_reshard_under_load_only_redirects() {
-    let scratch = crate::scratch();
-    ends(0, &mut lab(&scratch, "bench reshard --keys 5000 --rate 1000 --replicas 1 --rounds 1 --json moves"));
-    let moves: Value = serde_json::from_slice(&std::fs::read(scratch.path().join("moves")).unwrap()).unwrap();
-    let noticed = &moves[1]["noticed"];
-    assert_eq!(moves[1]["way"], "atomic");
-    assert!(noticed["redirected"].as_u64() > Some(0), "{noticed}");
-    assert!(noticed["errors"] == 0 && noticed["not_linearizable"] == 0, "{noticed}");
 }
 
 #[test]

@@ -7,11 +7,11 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
-use redoubt_lab::client::Blocking;
-use redoubt_lab::netns::{Net, isolated};
-use redoubt_lab::process::Process;
-use redoubt_lab::scratch::Scratch;
-use redoubt_lab::{binaries, wait};
+use redoubt_harness::client::Blocking;
+use redoubt_harness::netns::{Net, isolated};
+use redoubt_harness::process::Process;
+use redoubt_harness::scratch::Scratch;
+use redoubt_harness::{binaries, wait};
 
 const LIMIT: Duration = Duration::from_secs(90);
 const NODE: &str = "redoubt-node";
@@ -99,9 +99,12 @@ impl Running {
         for (host, member) in self.members.iter().enumerate() {
             let dir = self.scratch.path().join(host.to_string());
             let words = [vec![dir.join("file").display().to_string()], member.options.clone()].concat();
-            let (program, words) =
-                self.net.host(host).enter(&binaries::built(member.program).unwrap(), &words).unwrap();
-            self.processes.push(Process::spawn(&program, &words, None, &dir, &dir.join("log")).unwrap());
+            self.processes.push(
+                self.net
+                    .host(host)
+                    .start(&binaries::built(member.program).unwrap(), &words, &dir, &dir.join("log"))
+                    .unwrap(),
+            );
         }
     }
 

@@ -2,16 +2,13 @@
 
 use std::net::SocketAddr;
 use std::process::Command;
-use std::time::Duration;
 
-use redoubt_lab::cluster::failover::{Plan, round};
-use redoubt_lab::cluster::{Cluster, LIMIT, Shape, key_in};
-use redoubt_lab::compare::results::Comparison;
-use redoubt_lab::failover::Fault;
-use redoubt_lab::history::check;
-use redoubt_lab::traffic::{Profile, Traffic};
-use redoubt_lab::{binaries, tls};
-use serde_json::Value;
+use redoubt_harness::cluster::{Cluster, LIMIT, Shape, key_in};
+use redoubt_harness::compare::results::Comparison;
+use redoubt_harness::fault::Fault;
+use redoubt_harness::history::check;
+use redoubt_harness::traffic::{Profile, Traffic};
+use redoubt_harness::{binaries, tls};
 
 use crate::lab::{ends, lab};
 use crate::scratch;
@@ -35,12 +32,9 @@ fn bus_ping() -> Vec<u8> {
 fn a_master_is_replaced_and_strangers_get_nothing() {
     tls_only(async |tls| {
         let shape = Shape { node_timeout_ms: 1500, ..calm(3, 1) };
-        let mut cluster = Cluster::start(&shape, scratch()).await.unwrap();
-        let profile = Profile { timeout: Duration::from_secs(1), ..light_load() };
-        let (before, after) = Default::default();
-        let plan = Plan { fault: Fault::Sigkill, shards: vec![0], profile, before, after };
-        let figures = round(&mut cluster, &plan, &|_| {}, &|_| {}).await.unwrap();
-        assert!(figures.acknowledged > 0 && figures.lost == 0, "{figures:?}");
+        let cluster = Cluster::start(&shape, scratch()).await.unwrap();
+        let (cluster, pass) = cluster.round(Fault::Sigkill, 1).await.unwrap();
+        assert!(pass.acknowledged > 0 && pass.lost == 0, "{pass:?}");
 
         let master = &cluster.nodes[1];
         only_members_get(tls, master.addr(), PSYNC);
@@ -48,6 +42,17 @@ fn a_master_is_replaced_and_strangers_get_nothing() {
         tell(master, "CONFIG SET tls-auth-clients no").await;
         let bus = SocketAddr::new(master.addr().ip(), master.port() + 10_000);
         only_members_get(tls, bus, (&bus_ping(), "RCmb"));
+    });
+}
+
+#[test]
+fn a_storm_of_handshakes_costs_a_master_neither_its_role_nor_a_connection() {
+    tls_only(async |_| {
+        let shape = Shape { node_timeout_ms: 5000, ..calm(3, 1) };
+        let cluster = Cluster::start(&shape, scratch()).await.unwrap();
+        secured::storm_of_handshakes(&cluster.nodes[0]);
+        let roles = cluster.settled().await.unwrap();
+        assert_eq!(roles.owner(0).unwrap().addr, Some(cluster.nodes[0].addr()));
     });
 }
 
@@ -139,7 +144,7 @@ fn with_peers_valkey_and_redoubt_replace_each_other() {
 fn the_lab_measures_with_tls_or_says_why_not() {
     let scratch = scratch();
     let read = |file: &str| std::fs::read_to_string(scratch.path().join(file)).unwrap();
-    for line in ["up --tls", "bench watch --tls", "bench clients --tls", "bench speed --floor --tls"] {
+    for line in ["up --tls", "bench clients --tls", "bench speed --floor --tls"] {
         assert!(ends(2, &mut lab(&scratch, line)).contains("leave out --tls"), "{line}");
     }
     // Each batch of replies is larger than the load generator's buffer.
@@ -148,13 +153,6 @@ fn the_lab_measures_with_tls_or_says_why_not() {
     assert!(
         ends(0, &mut lab(&scratch, &format!("{speed} --rounds 1 --duration-ms 50"))).contains("over TLS")
     );
-
-    let storms = "bench tls --connections 20 --rate 20 --duration-ms 300 --down-after-ms 5000 --json storms";
-    ends(0, &mut lab(&scratch, storms));
-    let figures: Value = serde_json::from_str(&read("storms")).unwrap();
-    for storm in [&figures["storms"][0], &figures["storms"][1]] {
-        assert!(storm["idle_connections"] == 20 && storm["failed"] == 0, "{storm}");
-    }
 
     let scenario = "{idle-ms: 0, duration-ms: 500, load: {rate: 100}, faults: []}";
     std::fs::write(scratch.path().join("own.yaml"), scenario).unwrap();

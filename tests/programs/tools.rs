@@ -6,12 +6,12 @@ use std::io::{BufRead, BufReader, PipeWriter};
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use redoubt_lab::scratch::Scratch;
+use redoubt_harness::scratch::Scratch;
 
 const PROGRAMS: [&str; 4] = ["redoubt-node", "redoubt-sentinel", "redoubt-vip-hook", "redoubt-lab"];
 
 fn program(name: &str) -> Command {
-    let mut command = Command::new(redoubt_lab::binaries::built(name).unwrap());
+    let mut command = Command::new(redoubt_harness::binaries::built(name).unwrap());
     // Unset CARGO: under cargo the lab would rebuild the programs, which other tests are running.
     command.env_remove("CARGO");
     command
@@ -114,7 +114,7 @@ fn what_cannot_be_written_is_an_error() {
 #[test]
 fn the_help_fits_a_terminal_of_80_columns() {
     let hook = ["agent", "notify", "status", "plan", "check", "probe", "release", "maintenance", "uninstall"];
-    let bench = ["failover", "reshard", "vip", "watch", "speed", "memory", "pauses"];
+    let bench = ["failover", "clients", "vip", "throughput", "speed", "memory", "saves"];
     let mut all: Vec<(&str, Vec<&str>)> = vec![("redoubt-vip-hook", vec![]), ("redoubt-lab", vec![])];
     all.extend(hook.map(|verb| ("redoubt-vip-hook", vec![verb])));
     all.extend(["demo", "up", "bench", "history", "sim"].map(|verb| ("redoubt-lab", vec![verb])));

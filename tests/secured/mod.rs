@@ -7,12 +7,13 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
-use redoubt_lab::bench::peers;
-use redoubt_lab::scratch::Scratch;
-use redoubt_lab::server::Server;
-use redoubt_lab::tls::Tls;
-use redoubt_lab::traffic::Traffic;
-use redoubt_lab::wait;
+use redoubt_harness::client::Blocking;
+use redoubt_harness::peers;
+use redoubt_harness::scratch::Scratch;
+use redoubt_harness::server::Server;
+use redoubt_harness::tls::Tls;
+use redoubt_harness::traffic::Traffic;
+use redoubt_harness::wait;
 use redoubt_net::blocking::Stream;
 use redoubt_net::tls::authority::Authority;
 use redoubt_net::tls::{Certificates, Checked, Purpose, Settings};
@@ -50,6 +51,25 @@ pub fn tls_only(body: impl AsyncFnOnce(&Tls)) {
         tls.require();
         body(tls).await;
     });
+}
+
+/// Makes many full handshakes at once, beside idle connections. Requires that all connections are served.
+pub fn storm_of_handshakes(server: &Server) {
+    let addr = server.addr();
+    let open = || {
+        let mut connection = Blocking::connect(addr, LIMIT).unwrap();
+        let () = connection.ask(&["PING"]).unwrap();
+        connection
+    };
+    let idle = Vec::from_iter((0..20).map(|_| open()));
+    std::thread::scope(|scope| {
+        for _ in 0..32 {
+            scope.spawn(|| [open(), open()]);
+        }
+    });
+    for mut connection in idle {
+        let () = connection.ask(&["PING"]).unwrap();
+    }
 }
 
 pub fn valkey() -> PathBuf {
@@ -239,7 +259,7 @@ pub fn redis_cli(server: &Server, line: &str) -> String {
     let mut command = Command::new("redis-cli");
     output_of(
         command
-            .args(redoubt_lab::tls::flags())
+            .args(redoubt_harness::tls::flags())
             .args(["-p", &server.port().to_string()])
             .args(line.split(' ')),
     )

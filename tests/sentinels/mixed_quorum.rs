@@ -6,14 +6,14 @@ mod with_redis_server {
     use std::net::SocketAddr;
     use std::time::Duration;
 
-    use redoubt_lab::binaries::{Binaries, is_ours};
-    use redoubt_lab::deployment::{Deployment, MASTER_NAME, Shape};
-    use redoubt_lab::failover::{self, Fault, Plan};
-    use redoubt_lab::scratch::Scratch;
-    use redoubt_lab::server::Server;
-    use redoubt_lab::subscription::Subscription;
-    use redoubt_lab::traffic::Pace;
-    use redoubt_lab::{client, wait};
+    use redoubt_harness::binaries::{Binaries, is_ours};
+    use redoubt_harness::deployment::{Deployment, MASTER_NAME, Shape};
+    use redoubt_harness::fault::Fault;
+    use redoubt_harness::scratch::Scratch;
+    use redoubt_harness::server::Server;
+    use redoubt_harness::subscription::Subscription;
+    use redoubt_harness::traffic::Pace;
+    use redoubt_harness::{client, wait};
 
     const LIMIT: Duration = Duration::from_secs(40);
     const WRITERS: usize = 4;
@@ -39,7 +39,7 @@ mod with_redis_server {
         fields.get(name).unwrap_or_else(|| panic!("no field {name} in {fields:?}")).clone()
     }
 
-    async fn report(sentinel: &Server) -> redoubt_lab::error::Result<Report> {
+    async fn report(sentinel: &Server) -> redoubt_harness::error::Result<Report> {
         let addr = sentinel.ask(&["SENTINEL", "GET-MASTER-ADDR-BY-NAME", MASTER_NAME]).await?;
         let master: Fields = sentinel.ask(&["SENTINEL", "MASTER", MASTER_NAME]).await?;
         let alike = [
@@ -148,24 +148,13 @@ mod with_redis_server {
             ..Shape::usual(Binaries { node, ..own })
         };
         let scratch = Scratch::for_test(env!("CARGO_TARGET_TMPDIR")).unwrap();
-        let mut deployment = Deployment::start(&shape, scratch).await.unwrap();
+        let deployment = Deployment::start(&shape, scratch).await.unwrap();
         hasten(&deployment.sentinels).await;
         let before = reports_agree(&deployment, 0).await;
 
         let subscription = Subscription::start(&deployment.sentinel_addrs()).await.unwrap();
         let pace = Pace { writers: WRITERS, interval: Duration::from_millis(2) };
-        let plan = Plan { fault, pace, steady: Duration::from_millis(200) };
-        let figures = failover::round(
-            &mut deployment,
-            &subscription,
-            plan,
-            shape.down_after_ms,
-            &|l| println!("{l}"),
-            &|_| {},
-        )
-        .await
-        .unwrap();
-        println!("{ours} of ours, our nodes: {our_nodes}: {}", figures.summary());
+        let (deployment, figures) = deployment.round(fault, pace).await.unwrap();
         assert!(figures.lost <= allowed_loss, "acknowledged writes are gone: {figures:?}");
 
         let new = deployment.settled(LIMIT).await.unwrap();

@@ -11,10 +11,10 @@ use nix::fcntl::OFlag;
 use nix::sys::signal::Signal;
 use nix::sys::stat::Mode;
 use nix::unistd::mkfifo;
-use redoubt_lab::netns::{INTERFACE, Net, isolated};
-use redoubt_lab::process::Process;
-use redoubt_lab::scratch::Scratch;
-use redoubt_lab::{binaries, wait};
+use redoubt_harness::netns::{INTERFACE, Net, isolated};
+use redoubt_harness::process::Process;
+use redoubt_harness::scratch::Scratch;
+use redoubt_harness::{binaries, wait};
 use redoubt_vip_hook::control::{self, Reply, Request};
 
 use crate::manager::{self, Manager};
@@ -79,8 +79,10 @@ impl Stage {
         let mut words = variables.to_vec();
         words.push(program.display().to_string());
         words.extend(args.iter().map(|arg| arg.to_string()));
-        let (program, args) = self.net.host(HOST).enter(Path::new("/usr/bin/env"), &words).unwrap();
-        Process::spawn(&program, &args, None, self.dir(), &self.dir().join(format!("{name}.log"))).unwrap()
+        self.net
+            .host(HOST)
+            .start(Path::new("/usr/bin/env"), &words, self.dir(), &self.dir().join(format!("{name}.log")))
+            .unwrap()
     }
 
     fn start_node(&self) -> Process {

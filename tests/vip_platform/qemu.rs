@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::process::Command;
 
-use redoubt_lab::binaries::built;
+use redoubt_harness::binaries::built;
 
 #[test]
 #[ignore = "emulates a machine for minutes"]

@@ -3,13 +3,13 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
+use redoubt_harness::compare::results::{Comparison, Mode, Round, ScenarioText, Series, late_warning};
+use redoubt_harness::statistics::median;
+use redoubt_harness::statistics::percentile;
 use serde::Serialize;
 
 use super::metrics::{self, Metric, PHASES};
 use super::verdict;
-use crate::bench::median;
-use crate::bench::percentile;
-use crate::compare::results::{Comparison, Mode, Round, ScenarioText, Series, late_warning};
 
 const PERCENTILES: [f64; 12] = [50.0, 70.0, 80.0, 90.0, 95.0, 98.0, 99.0, 99.5, 99.8, 99.9, 99.97, 99.99];
 /// The number of colours that `page.css` has for systems.
@@ -139,8 +139,7 @@ impl Report<'_> {
             }
         }
         let machine = &comparison.machine;
-        let started =
-            chrono::DateTime::from_timestamp(comparison.started_unix_s as i64, 0).unwrap_or_default();
+        let started = jiff::Timestamp::from_second(comparison.started_unix_s as i64).unwrap_or_default();
         Report {
             verdict: verdict::of(&series),
             warning: late_warning(comparison.series.iter().flat_map(|series| &series.rounds)),
@@ -149,7 +148,7 @@ impl Report<'_> {
             scenario: &comparison.scenario,
             command: &comparison.command,
             seed: comparison.seed,
-            started: started.format("%Y-%m-%d %H:%M UTC").to_string(),
+            started: started.strftime("%Y-%m-%d %H:%M UTC").to_string(),
             lab_version: &comparison.lab_version,
             machine: format!(
                 "{}, {}, {:.0} GiB, {}",

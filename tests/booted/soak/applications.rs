@@ -5,8 +5,8 @@ use std::os::unix::fs::symlink;
 use std::path::PathBuf;
 use std::process::Command;
 
-use redoubt_lab::process::Process;
-use redoubt_lab::{binaries, wait};
+use redoubt_harness::process::Process;
+use redoubt_harness::{binaries, wait};
 
 use crate::interpreters::{node_modules, python, script};
 use crate::machine::LIMIT;
@@ -42,9 +42,8 @@ impl Applications {
         symlink(node_modules(), folder.join("node_modules")).unwrap();
         run(site, "fill");
         let start = |library: &str, interpreter: &PathBuf, words: [&str; 2]| {
-            let (program, args) = site.net.host(3).enter(interpreter, &words.map(String::from)).unwrap();
             let log = folder.join(format!("{library}.log"));
-            (Process::spawn(&program, &args, None, &folder, &log).unwrap(), log)
+            (site.net.host(3).start(interpreter, &words.map(String::from), &folder, &log).unwrap(), log)
         };
         let mut all = Applications(vec![start("redis_py", &python(), ["soak.py", "write"])]);
         all.0.extend(["ioredis", "node_redis"].map(|library| start(library, &node, ["soak.js", library])));

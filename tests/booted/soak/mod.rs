@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use rand::SeedableRng;
 use rand::rngs::StdRng;
-use redoubt_lab::wait;
+use redoubt_harness::wait;
 
 use self::applications::Applications;
 use self::usage::Usage;
@@ -68,7 +68,7 @@ async fn soak(mode: &str) {
     let (mut random, mut usage, mut event) =
         (StdRng::seed_from_u64(seed), Usage::default(), "the upgrade".to_owned());
     for round in 1.. {
-        println!("{} {:5} s: {event}", chrono::Utc::now().format("%T"), start.elapsed().as_secs());
+        println!("{} {:5} s: {event}", jiff::Timestamp::now().strftime("%T"), start.elapsed().as_secs());
         applications.go_on().await;
         heals(&mut site).await;
         tokio::time::sleep(REST).await;

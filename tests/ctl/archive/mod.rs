@@ -11,9 +11,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
-use redoubt_lab::scratch::Scratch;
-use redoubt_lab::server::{Server, ServerSpec};
-use redoubt_lab::wait;
+use redoubt_harness::scratch::Scratch;
+use redoubt_harness::server::{Server, ServerSpec};
+use redoubt_harness::wait;
 use serde_json::Value;
 use tokio::process::{Child, Command};
 
@@ -35,7 +35,7 @@ fn now_ms() -> u64 {
 
 /// The option that names a moment.
 fn to(time_ms: u64) -> String {
-    format!("--to={}", chrono::DateTime::from_timestamp_millis(time_ms as i64).unwrap().to_rfc3339())
+    format!("--to={}", jiff::Timestamp::from_millisecond(time_ms as i64).unwrap())
 }
 
 /// A moment after all writes so far, and a tick before all later ones.
@@ -142,9 +142,12 @@ impl Vault {
 
     /// Sends commands, with semicolons between them, to the node on one connection.
     async fn say(&self, lines: &str) {
-        let mut link = redoubt_lab::client::connect(self.node.addr(), LIMIT).await.unwrap();
+        let mut link = redoubt_harness::client::connect(self.node.addr(), LIMIT).await.unwrap();
         for line in lines.split(';') {
-            redoubt_lab::client::cmd(&Vec::from_iter(line.split(' '))).exec_async(&mut link).await.unwrap();
+            redoubt_harness::client::cmd(&Vec::from_iter(line.split(' ')))
+                .exec_async(&mut link)
+                .await
+                .unwrap();
         }
     }
 

@@ -10,8 +10,8 @@ use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
-use redoubt_lab::netns::isolating_prefix;
-use redoubt_lab::server::Location;
+use redoubt_harness::netns::isolating_prefix;
+use redoubt_harness::server::Location;
 
 use super::ledger::Ledger;
 use super::site::{Layout, Return, Site};
@@ -46,11 +46,7 @@ pub struct Round {
 
 #[track_caller]
 pub fn until(what: &str, mut holds: impl FnMut() -> bool) {
-    let start = Instant::now();
-    while !holds() {
-        assert!(start.elapsed() < LIMIT / 2, "waited in vain until {what}");
-        std::thread::sleep(PAUSE);
-    }
+    redoubt_harness::wait::blocking_until(what, LIMIT / 2, || holds().then_some(())).unwrap();
 }
 
 impl Round {

@@ -9,8 +9,8 @@ use std::process::Command;
 use std::time::Duration;
 
 use nix::sys::signal::Signal;
-use redoubt_lab::process::Process;
-use redoubt_lab::{binaries, wait};
+use redoubt_harness::process::Process;
+use redoubt_harness::{binaries, wait};
 
 use super::{DESK, LIMIT, Site, on_a_site};
 use crate::interpreters;
@@ -193,9 +193,12 @@ impl Running {
             "rs" => build_rust(&folder),
             _ => on_path("ruby"),
         };
-        let (program, args) = site.net.host(DESK).enter(&interpreter, &[name.into()]).unwrap();
         let log = site.scratch.path().join(format!("{name}.log"));
-        Running { name, process: Process::spawn(&program, &args, None, &folder, &log).unwrap(), log }
+        Running {
+            name,
+            process: site.net.host(DESK).start(&interpreter, &[name.into()], &folder, &log).unwrap(),
+            log,
+        }
     }
 
     pub fn acknowledged(&self) -> Vec<String> {
