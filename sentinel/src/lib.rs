@@ -15,7 +15,7 @@
 //! The links use plain sockets instead of a client library, because a Sentinel must know the moment a connection
 //! breaks, pairs replies with commands itself, and keeps sending while the other end is silent.
 //!
-//! In `core/tests/`, `solo.rs` lets a test play all the peers of one Sentinel, message by message. The lab simulates
+//! In `core/tests/`, `solo.rs` lets a test play all the peers of one Sentinel, message by message. `redoubt-sim` simulates
 //! whole deployments.
 
 mod check_config;

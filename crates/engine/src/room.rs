@@ -121,7 +121,10 @@ fn refusal(room: usize) -> CommandError {
 /// Whether an encoded reply says that its command or script has lacked room.
 pub fn is_refusal(reply: &[u8]) -> bool {
     let Some(error) = reply.strip_prefix(b"-") else { return false };
-    error.starts_with(REFUSAL.as_bytes()) || error.starts_with(NO_MEMORY.as_bytes())
+    // Lua puts the place in the script around its own error. An application's error may have the same words among others.
+    error.starts_with(REFUSAL.as_bytes())
+        || error.starts_with(NO_MEMORY.as_bytes())
+        || memchr::memmem::find(error, b": not enough memory script: ").is_some()
 }
 
 impl Command {

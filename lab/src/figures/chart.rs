@@ -1,6 +1,6 @@
 //! The chart of outage and loss: a row for each scenario, and in each mode a panel for each of the two.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use redoubt_harness::compare::results::Mode;
 use redoubt_harness::error::Result;
 use redoubt_harness::statistics::percentile;
@@ -81,7 +81,7 @@ impl Panel {
         Ok((most / step).ceil() * step)
     }
 
-    fn draw(&self, reports: &[Report<'_>], mode: Mode, left: usize) -> Result<Markup> {
+    fn draw(&self, reports: &[Report<'_>], mode: Mode, left: usize) -> Result<Html> {
         let end = self.end_of_axis(reports)?;
         Ok(html! {
             text x=(left) y=(TOP - 22) { (self.title) }

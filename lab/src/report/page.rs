@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use maud::{DOCTYPE, Markup, PreEscaped, html};
+use maud::{DOCTYPE, Html, html};
 
 use super::figures::{Column, Line, Report, Spread, clipped, counted, number};
 use super::metrics::{COST, EXTENT, HEADLINE, HISTORY, JOBS, LATENCY, Metric, OUTAGE, PHASES, RECOVERY};
@@ -26,7 +26,7 @@ pub fn render(report: &Report<'_>) -> String {
                 meta name="viewport" content="width=device-width, initial-scale=1";
                 meta http-equiv="Content-Security-Policy" content="default-src 'none'; style-src 'unsafe-inline'";
                 title { (scenario.name) " · Redoubt lab" }
-                style { (PreEscaped(include_str!("page.css"))) }
+                style { (Html::from_already_escaped(include_str!("page.css").into())) }
             }
             body.many[series.len() > 2].wide[series.len() > 4] style={ "--columns:" (series.len()) } {
                 header {
@@ -59,7 +59,7 @@ pub fn render(report: &Report<'_>) -> String {
 }
 
 /// The verdict, with what stands between backticks set as code.
-fn verdict(sentence: &str) -> Markup {
+fn verdict(sentence: &str) -> Html {
     html! {
         @for (index, part) in sentence.replace(" ms", "\u{a0}ms").split('`').enumerate() {
             @if index % 2 == 1 { code { (part) } } @else { (part) }
@@ -67,7 +67,7 @@ fn verdict(sentence: &str) -> Markup {
     }
 }
 
-fn measurements(series: &[Column<'_>]) -> Markup {
+fn measurements(series: &[Column<'_>]) -> Html {
     let outage = table(series, PHASES.iter().chain(&EXTENT).chain(&RECOVERY), client_rows(series));
     html! {
         (section(
@@ -101,7 +101,7 @@ fn measurements(series: &[Column<'_>]) -> Markup {
     }
 }
 
-fn section(title: &str, note: &str, content: &Markup) -> Markup {
+fn section(title: &str, note: &str, content: &Html) -> Html {
     html! { section { h2 { (title) } p.note { (note) } (content) } }
 }
 
@@ -109,8 +109,8 @@ fn section(title: &str, note: &str, content: &Markup) -> Markup {
 fn table<'a>(
     series: &[Column<'_>],
     metrics: impl IntoIterator<Item = &'a Metric>,
-    more_rows: Option<Markup>,
-) -> Markup {
+    more_rows: Option<Html>,
+) -> Html {
     let metrics = Vec::from_iter(metrics);
     let rounds = |column: &Column<'_>| {
         metrics.iter().filter_map(|metric| Some(column.figure(metric)?.rounds)).max().unwrap_or(0)
@@ -148,7 +148,7 @@ fn table<'a>(
 
 /// The outage rows for each kind of client. They are left out if there is only one kind, since they would repeat the
 /// longest outage.
-fn client_rows(series: &[Column<'_>]) -> Option<Markup> {
+fn client_rows(series: &[Column<'_>]) -> Option<Html> {
     let kinds = BTreeSet::from_iter(series.iter().flat_map(|column| column.outage_ms_by_client.keys()));
     let rows = html! {
         @for kind in kinds {
@@ -161,7 +161,7 @@ fn client_rows(series: &[Column<'_>]) -> Option<Markup> {
     series.iter().any(|column| column.outage_ms_by_client.len() > 1).then_some(rows)
 }
 
-fn cell(figure: Option<&Spread>, &Metric { unit, is_harm, .. }: &Metric, rounds: usize) -> Markup {
+fn cell(figure: Option<&Spread>, &Metric { unit, is_harm, .. }: &Metric, rounds: usize) -> Html {
     let Some(figure) = figure else { return html! { td.absent title="not measured" { "–" } } };
     let each = Vec::from_iter(figure.values.iter().copied().map(number)).join(" · ");
     html! {
@@ -174,7 +174,7 @@ fn cell(figure: Option<&Spread>, &Metric { unit, is_harm, .. }: &Metric, rounds:
     }
 }
 
-fn remarks(class: &str, title: &str, texts: &[String]) -> Markup {
+fn remarks(class: &str, title: &str, texts: &[String]) -> Html {
     html! {
         @if !texts.is_empty() {
             aside.(class) {
@@ -186,7 +186,7 @@ fn remarks(class: &str, title: &str, texts: &[String]) -> Markup {
     }
 }
 
-fn events(series: &[Column<'_>]) -> Markup {
+fn events(series: &[Column<'_>]) -> Html {
     let limit = (EVENTS / series.len()).max(FIRST_EVENTS);
     html! {
         .events {
@@ -209,7 +209,7 @@ fn events(series: &[Column<'_>]) -> Markup {
     }
 }
 
-fn event(line: &Line<'_>) -> Markup {
+fn event(line: &Line<'_>) -> Html {
     let servers = match Vec::from_iter(line.servers.iter().copied())[..] {
         [first, _, ..] => format!("{first}, …"),
         ref few => few.concat(),
@@ -217,7 +217,7 @@ fn event(line: &Line<'_>) -> Markup {
     html! { li.fault[line.is_fault] { span { (number(line.at_ms)) } p { (clipped(line.text, 120)) } small { (servers) } } }
 }
 
-fn provenance(report: &Report<'_>) -> Markup {
+fn provenance(report: &Report<'_>) -> Html {
     html! {
         section {
             h2 { "Run it again" }

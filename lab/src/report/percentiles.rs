@@ -1,12 +1,12 @@
 //! The plot of latency by percentile, with all deployments in it. Each further nine takes the same width.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use redoubt_harness::compare::results::Mode;
 
 use super::figures::{Column, Spread};
 use super::scale::{CANVAS, LatencyScale, axis, canvas};
 
-pub fn render(series: &[Column<'_>]) -> Markup {
+pub fn render(series: &[Column<'_>]) -> Html {
     let all = || series.iter().flat_map(|column| &column.latency_ms_by_percentile);
     let scale = LatencyScale::around(all().flat_map(|(_, spread)| [spread.min, spread.max]));
     let last = all().map(|(percent, _)| *percent).fold(90.0, f64::max);

@@ -3,7 +3,7 @@
 //! A plot has no fixed size. Its labels are placed at percentages, so they are as legible on a phone as on a desktop.
 //! Only the canvas with the data is stretched, and its strokes keep their width.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 /// The width and the height of a canvas, in its own units.
 pub const CANVAS: f64 = 1_000.0;
@@ -26,7 +26,7 @@ impl LatencyScale {
         ((f64::from(self.high) - ms.max(0.0).log10()) / f64::from(self.high - self.low)).clamp(0.0, 1.0)
     }
 
-    pub fn grid(&self) -> Markup {
+    pub fn grid(&self) -> Html {
         html! {
             @for power in self.low..=self.high {
                 @let y = percent(self.place(10f64.powi(power)));
@@ -41,7 +41,7 @@ impl LatencyScale {
 }
 
 /// The labels below a plot, each at its share of the width.
-pub fn axis(ticks: &[(f64, String)]) -> Markup {
+pub fn axis(ticks: &[(f64, String)]) -> Html {
     html! {
         svg.axis aria-hidden="true" {
             line x2="100%" {}
@@ -54,7 +54,7 @@ pub fn axis(ticks: &[(f64, String)]) -> Markup {
     }
 }
 
-pub fn canvas(content: &Markup) -> Markup {
+pub fn canvas(content: &Html) -> Html {
     html! { svg viewBox={ "0 0 " (CANVAS) " " (CANVAS) } preserveAspectRatio="none" { (content) } }
 }
 

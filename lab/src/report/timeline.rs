@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use redoubt_harness::compare::results::{Outcome, Point};
 
 use super::figures::{Column, Shown, clipped, counted, number};
@@ -23,7 +23,7 @@ struct Axes {
     latency: LatencyScale,
 }
 
-pub fn render(series: &[Column<'_>]) -> Markup {
+pub fn render(series: &[Column<'_>]) -> Html {
     let drawn =
         Vec::from_iter(series.iter().filter_map(|column| Some((column, column.shown_round.as_ref()?))));
     let rounds = || drawn.iter().map(|(_, shown)| shown);
@@ -78,7 +78,7 @@ struct Timeline<'a> {
 }
 
 impl Timeline<'_> {
-    fn plot(&self, dots: usize) -> Markup {
+    fn plot(&self, dots: usize) -> Html {
         let round = self.shown.round;
         let faults = self.bars(round.faults.iter().map(|fault| (fault.from_ms, fault.to_ms)));
         let starts = self.bars(round.faults.iter().map(|fault| (fault.from_ms, fault.from_ms)));
@@ -141,7 +141,7 @@ impl Timeline<'_> {
             .collect()
     }
 
-    fn outages(&self) -> Markup {
+    fn outages(&self) -> Html {
         let round = self.shown.round;
         let phases = self.shown.phases_ms.iter().scan(round.outage.from_ms, |end, length| {
             *end += length;
@@ -158,7 +158,7 @@ impl Timeline<'_> {
 
     /// The labels of the faults. A single fault has its name above it; several get letters, as far as there is room,
     /// which the legend explains.
-    fn fault_names(&self) -> Markup {
+    fn fault_names(&self) -> Html {
         let faults = &self.shown.round.faults;
         if let [fault] = &faults[..] {
             let place = self.place(fault.from_ms);
@@ -176,11 +176,11 @@ impl Timeline<'_> {
     }
 }
 
-fn band(name: &str, content: &Markup) -> Markup {
+fn band(name: &str, content: &Html) -> Html {
     html! { svg.band { text.left x="-8" y="50%" { (name) } (canvas(content)) } }
 }
 
-fn legend(shown: &Shown<'_>, scale_ms: f64) -> Markup {
+fn legend(shown: &Shown<'_>, scale_ms: f64) -> Html {
     html! {
         figcaption.legend {
             (losses(shown))
@@ -201,7 +201,7 @@ fn legend(shown: &Shown<'_>, scale_ms: f64) -> Markup {
     }
 }
 
-fn losses(shown: &Shown<'_>) -> Markup {
+fn losses(shown: &Shown<'_>) -> Html {
     html! {
         @if shown.round.unchecked {
             b.loss { "Losses unknown" }
@@ -222,7 +222,7 @@ fn after_detection_ms(shown: &Shown<'_>) -> f64 {
 }
 
 /// The phases after detection on a scale up to `scale_ms`, since detection usually takes nearly all of the bar in the plot.
-fn enlarged(shown: &Shown<'_>, scale_ms: f64) -> Markup {
+fn enlarged(shown: &Shown<'_>, scale_ms: f64) -> Html {
     if after_detection_ms(shown) <= 0.0 {
         return html! {};
     }

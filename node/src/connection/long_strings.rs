@@ -263,10 +263,10 @@ mod tests {
         let draw = format!("SADD s {}\r\nSRANDMEMBER s -100000", "x".repeat(9000));
         let (stage, seen, _) = replies(config.clone(), &format!("MGET{}", " longer".repeat(9))).await;
         assert_eq!((seen.len(), stage.shared.lock().engine.figures.stats.evicted_clients), (0, 1));
-        // This client has written, and so stays.
-        let (stage, seen, _) = replies(config, &format!("{draw}\r\nDEL s")).await;
+        // This client has removed data, and so stays.
+        let (stage, seen, _) = replies(config, &format!("DEL longer\r\n{draw}\r\nDEL s")).await;
         assert!(
-            seen.starts_with(":1\r\n-OOM The command needs") && seen.contains("\n-OOM The write"),
+            seen.starts_with(":1\r\n:1\r\n-OOM The command needs") && seen.contains("\n-OOM The write"),
             "{seen:.400}"
         );
         assert_eq!(stage.run("SCARD s"), ":1\r\n");

@@ -208,6 +208,7 @@ fn the_second_of_two_quick_failovers_waits_for_the_first_masters_lease() {
         until(w, |w| w.offset(B) > offset);
         w.run(10 * MS);
         w.stop_node(A);
+        w.nodes.iter_mut().for_each(|node| node.lag = MS);
         w.reject_sentinels(w.host_of_node(A));
         until(w, |w| [B, C].iter().any(|n| state(w, *n) == State::Serving));
         w.run(30 * MS);

@@ -366,7 +366,7 @@ fn the_late_part_of_a_pipeline_destroys_no_key_whose_read_was_refused() {
         h.run("LTRIM l 0 -1");
         assert_eq!(h.run("LLEN l"), ":12\r\n");
         h.engine.driver.memory_used = || 0;
-        assert!(h.run(again).starts_with("*1\r\n"), "{again}");
+        assert!(!h.run(again).starts_with('-'), "{again}");
         assert_eq!(h.run("DEL l"), ":1\r\n", "the client has read again");
     }
 }

@@ -4,8 +4,38 @@
 //! small files ──► Evidence ──judge──► Plan ──load──► Loaded ──conclude──► Start ──► the disk, and the Member
 //! ```
 //!
-//! There are two stages, because only a load shows whether the data are as the small files say. ARCHITECTURE.md has the
-//! whole table, and each function here is one part of it.
+//! There are two stages, because only a load shows whether the data are as the small files say. Each function here is one
+//! part of the table below. In `node/src/process/start/`, `found.rs` reads the files and `carry_out.rs` acts.
+//!
+//! A small file is absent, sound or damaged, by one reader (`crates/wire/src/damaged.rs`). "Wants a set" means that the
+//! directives ask for one. Within a step, the first row that applies counts.
+//!
+//! | step | the node finds | and so it |
+//! |---|---|---|
+//! | its role | a damaged `dump.rdb.state` | sets the file aside and is told its role, if it wants a set; otherwise it exits |
+//! | | a damaged `nodes.conf` | takes the copy in `nodes.conf.insync`; without a sound one it has no id, and exits |
+//! | its votes | a damaged `nodes.conf.insync` | sets the file aside, and has lost its seats |
+//! | its master | a damaged `dump.rdb.replica` | takes it that its data may differ |
+//! | `judge` | a damaged `dump.rdb.insync` | sets the file aside if it wants a set; otherwise it exits |
+//! | `judge`, if it had or wants a set | no claim from a shutdown that fits the length of the append-only file | cuts off a last write that has lost its checksum, within the limits of docs/troubleshooting.md |
+//! | `judge`, if the data turn out damaged | a declared restore | exits |
+//! | | that it had a set | loads the sound part |
+//! | | that it is a cache | renames the file and exits, to start empty |
+//! | | that it wants a set | loads the sound part, and begins no set with it |
+//! | | anything else | exits |
+//! | `conclude`, the copy | no set, damage, a failed command, or a file that ends before its notes or its mark | is a new copy |
+//! | | a claim that fits the files | is the same copy; after a reboot the leaders check that, unless the claim names a length |
+//! | | a mark of this boot that the append-only file reaches | is the same copy |
+//! | | notes that call the append-only file sound | is a copy that names the former's file, as after a power cut |
+//! | | anything else | is a new copy |
+//! | its shard | a set of another shard than `nodes.conf` names | is a new copy after all, as a node that changes its shard while it runs |
+//! | `conclude`, the files | a hole that a power cut explains | cuts the file off there, and keeps the end |
+//! | | other damage | reports it, and leaves the files alone until it has a confirmed master |
+//! | | an append-only file that ends too early | reports it, and goes on writing it |
+//!
+//! A claim or a mark that has not held leaves the disk before the node writes any file. A master with `dump.rdb.lineage`
+//! takes no writes until it is confirmed. `node/src/persistence/damage.rs` keeps and limits the damaged files, whether a start,
+//! a reread or a going back has met them.
 
 mod evidence;
 #[cfg(test)]

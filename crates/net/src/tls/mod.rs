@@ -3,8 +3,9 @@
 //! A program has one [`Certificates`]. It reads the files that its [`Settings`] name, and reads them again when they change. Listeners
 //! and outgoing links ask it for each handshake, so a renewal reaches all of them at once, and open connections continue.
 //!
-//! As in Redis, a peer is trusted if a trusted authority has signed its certificate. The address that was dialled plays no part, since
-//! nodes are dialled by IP addresses and move between them. `tls-expected-peer-name` narrows the trust to certain names.
+//! As in Redis, a peer is trusted if a trusted authority has signed its certificate. Nodes do not check the address that they
+//! have dialled, since they move between addresses. Sentinels and the tool do (`identity.rs`), and `tls-expected-peer-name` narrows
+//! the trust to certain names.
 
 #[cfg(any(test, feature = "authority"))]
 pub mod authority;

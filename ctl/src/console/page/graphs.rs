@@ -2,7 +2,7 @@
 
 use std::ops::RangeInclusive;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use redoubt_admin::terminal::joined;
 
 use super::parts::{clock, micros, number, percent};
@@ -59,7 +59,7 @@ struct Plot<'a> {
     period_ms: RangeInclusive<u64>,
 }
 
-pub fn draw(board: &Board, series: &Series, view: &View) -> Markup {
+pub fn draw(board: &Board, series: &Series, view: &View) -> Html {
     let points = if view.is_recent { &series.recent } else { &series.since_start };
     let plot =
         Plot { points, period_ms: points.first().map_or(board.time_ms, |it| it.time_ms)..=board.time_ms };
@@ -91,7 +91,7 @@ pub fn draw(board: &Board, series: &Series, view: &View) -> Markup {
 }
 
 impl Plot<'_> {
-    fn draw(&self, graph: &Graph, marks: &Markup) -> Markup {
+    fn draw(&self, graph: &Graph, marks: &Html) -> Html {
         let peak = self.points.iter().filter_map(graph.figure).max().unwrap_or(0);
         let limit = self.points.last().and_then(graph.limit).filter(|limit| *limit >= peak);
         let top = limit.unwrap_or_else(|| (graph.top)(peak));
@@ -131,7 +131,7 @@ impl Plot<'_> {
         (line, area)
     }
 
-    fn marks(&self, board: &Board, view: &View) -> Markup {
+    fn marks(&self, board: &Board, view: &View) -> Html {
         let mut entries = timeline::entries(board, view);
         entries.retain(|entry| self.period_ms.contains(&entry.record.time_ms));
         let place = |time_ms| self.x(time_ms) * MARKS / SIDE;

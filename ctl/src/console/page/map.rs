@@ -2,7 +2,7 @@
 //!
 //! With many shards most rows would be empty. A node is then a small tile with its role and the number of its shard.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use redoubt_admin::deployment::findings::{Finding, Gravity};
 use redoubt_admin::deployment::{Deployment, Member, Mode, Node};
 
@@ -45,7 +45,7 @@ impl Role {
         }
     }
 
-    fn badge(self) -> Markup {
+    fn badge(self) -> Html {
         html! { span.badge.(self.class) aria-hidden="true" { (self.letter) } }
     }
 }
@@ -58,7 +58,7 @@ struct Map<'a> {
     is_dense: bool,
 }
 
-pub fn draw(board: &Board) -> Markup {
+pub fn draw(board: &Board) -> Html {
     let (picture, deployment) = (&*board.picture, &board.picture.deployment);
     // A failover changes a shard's index, and a reshard often its first slot. Its middle slot mostly keeps its rank.
     let mut order = Vec::from_iter(0..deployment.shards.len());
@@ -91,7 +91,7 @@ pub fn draw(board: &Board) -> Markup {
 }
 
 impl Map<'_> {
-    fn host(&self, host: &Host) -> Markup {
+    fn host(&self, host: &Host) -> Html {
         let deployment = self.deployment;
         let is_here = |member: &&Member| member.host == host.name;
         let nodes = Vec::from_iter(deployment.nodes.iter().filter(|node| is_here(&&node.member)));
@@ -124,7 +124,7 @@ impl Map<'_> {
     }
 
     /// The nodes that a host has of one shard.
-    fn cell(&self, number: usize, shard: usize, nodes: &[&Node]) -> Markup {
+    fn cell(&self, number: usize, shard: usize, nodes: &[&Node]) -> Html {
         let deployment = self.deployment;
         let nodes = Vec::from_iter(nodes.iter().filter(|node| node.shard == shard));
         let number = (deployment.mode == Mode::Cluster && !deployment.shards[shard].slots.is_empty())
@@ -142,7 +142,7 @@ impl Map<'_> {
         }
     }
 
-    fn row(&self, member: &Member, role: Role, shard: Option<usize>, detail: &str) -> Markup {
+    fn row(&self, member: &Member, role: Role, shard: Option<usize>, detail: &str) -> Html {
         let trouble = self.trouble(member);
         let (class, detail) = trouble.map_or(("", detail), |(tone, what)| (tone.class(), what));
         let of_shard = shard.map(|number| format!(" of shard {number}")).unwrap_or_default();
@@ -180,7 +180,7 @@ impl Map<'_> {
     }
 
     /// A host's agent, and the virtual IPs that it holds.
-    fn agent(&self, host: &Host, nodes: &[&Node]) -> Markup {
+    fn agent(&self, host: &Host, nodes: &[&Node]) -> Html {
         let deployment = self.deployment;
         let has = |name| nodes.iter().any(|node| self.findings_of(&node.member).any(|it| it.name == name));
         let asks =
@@ -196,7 +196,7 @@ impl Map<'_> {
             .virtual_ips
             .iter()
             .filter(|ip| deployment.holder_of(ip).is_some_and(|it| it.member.host == host.name));
-        let row = |role: Role, state: Markup| html! { div.row { (role.badge()) span.what { b { (role.name) } } span.state { (state) } } };
+        let row = |role: Role, state: Html| html! { div.row { (role.badge()) span.what { b { (role.name) } } span.state { (state) } } };
         html! {
             @if let Some(trouble) = trouble {
                 (row(AGENT, html! { (Tone::Note) (trouble) }))
@@ -207,7 +207,7 @@ impl Map<'_> {
         }
     }
 
-    fn consequences(&self, host: &Host, nodes: &[&Node]) -> Markup {
+    fn consequences(&self, host: &Host, nodes: &[&Node]) -> Html {
         if host.is_down {
             return html! { p { (stop_verdict(host)) } p { "No member on this host answers. The findings say what to do." } };
         }
@@ -234,7 +234,7 @@ impl Map<'_> {
     }
 }
 
-fn stop_verdict(host: &Host) -> Markup {
+fn stop_verdict(host: &Host) -> Html {
     let (tone, text) = if host.is_down {
         (Tone::Bad, "Down")
     } else if host.obstacle.is_some() {

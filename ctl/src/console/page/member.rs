@@ -1,6 +1,6 @@
 //! The page of one member: its findings, graphs and events, its slow commands, and the settings in which it differs.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use redoubt_admin::deployment::maintenance::span;
 use redoubt_admin::deployment::{Deployment, Member, by_value};
 use redoubt_admin::link::Fields;
@@ -16,7 +16,7 @@ use crate::verbs::monitoring::status::{reach, state};
 /// The fields of SENTINEL MASTER that are settings, and that every Sentinel shows.
 const OF_SENTINELS: [&str; 4] = ["down-after-milliseconds", "failover-timeout", "parallel-syncs", "quorum"];
 
-pub fn draw(board: &Board, address: &str, view: &View) -> Markup {
+pub fn draw(board: &Board, address: &str, view: &View) -> Html {
     let deployment = &board.picture.deployment;
     let Some(member) = deployment.members().find(|member| member.to_string() == address) else {
         return html! { p.card.quiet { "The deployment has no member at this address. " a href="./" { "See its members." } } };
@@ -51,7 +51,7 @@ pub fn draw(board: &Board, address: &str, view: &View) -> Markup {
     }
 }
 
-fn slow_commands(board: &Board, member: &Member) -> Markup {
+fn slow_commands(board: &Board, member: &Member) -> Html {
     let rows = board.readings.get(&member.address).and_then(|reading| reading.slow.as_ref()).map(|all| {
         Vec::from_iter(all.iter().map(|slow| {
             let name = slow.command.map_or("(unknown or renamed)".into(), |it| it.to_uppercase().replace('|', " "));
@@ -66,7 +66,7 @@ fn slow_commands(board: &Board, member: &Member) -> Markup {
     }
 }
 
-fn settings(deployment: &Deployment, member: &Member) -> Markup {
+fn settings(deployment: &Deployment, member: &Member) -> Html {
     let all: Vec<(&Member, &Fields)> = match member.is_sentinel() {
         true => deployment.sentinels.iter().map(|one| (&one.member, &one.master)).collect(),
         false => {
@@ -92,7 +92,7 @@ fn settings(deployment: &Deployment, member: &Member) -> Markup {
 }
 
 /// A row for each other value that a directive has among the members.
-fn differences(all: &[(&Member, &Fields)], name: &str, own: &str) -> Vec<Markup> {
+fn differences(all: &[(&Member, &Fields)], name: &str, own: &str) -> Vec<Html> {
     let values = all.iter().filter_map(|(member, settings)| Some((*member, settings.get(name)?.as_str())));
     let others = by_value(values.filter(|(_, value)| *value != own));
     // A directive that Redoubt does not know, such as a module's, may be a secret too.
@@ -109,7 +109,7 @@ fn differences(all: &[(&Member, &Fields)], name: &str, own: &str) -> Vec<Markup>
 }
 
 /// `rows` is `None` if the member has not answered `question`.
-fn table(headings: [&str; 4], rows: Option<Vec<Markup>>, question: &str) -> Markup {
+fn table(headings: [&str; 4], rows: Option<Vec<Html>>, question: &str) -> Html {
     html! {
         @match rows.as_deref() {
             None => p.card.quiet { "The member has not answered " (question) ", or has refused it." },

@@ -13,7 +13,7 @@ mod tests;
 mod timeline;
 mod verdict;
 
-use maud::{DOCTYPE, Markup, html};
+use maud::{DOCTYPE, Html, html};
 use parts::{Tone, clock, counted};
 use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 use redoubt_admin::deployment::Mode;
@@ -53,7 +53,7 @@ impl View {
     }
 }
 
-pub fn draw(board: &Board, view: &View) -> Markup {
+pub fn draw(board: &Board, view: &View) -> Html {
     let (deployment, verdict) = (&board.picture.deployment, Verdict::of(board));
     let name = match deployment.mode {
         Mode::Sentinel => format!("{} under Sentinels", deployment.name),
@@ -91,7 +91,7 @@ pub fn draw(board: &Board, view: &View) -> Markup {
     }
 }
 
-fn content(board: &Board, view: &View) -> Markup {
+fn content(board: &Board, view: &View) -> Html {
     html! {
         @if view.is_history {
             (timeline::draw(board, view))

@@ -1,6 +1,6 @@
 //! The small pieces that all sections use: signs of a state, sentences with commands, numbers and times.
 
-use maud::{Markup, Render, html};
+use maud::{Html, Output, ToHtml, html};
 use redoubt_admin::deployment::findings::Gravity;
 use redoubt_admin::terminal::{printable, without_passwords};
 
@@ -35,36 +35,36 @@ impl Tone {
     }
 }
 
-impl Render for Tone {
-    fn render(&self) -> Markup {
+impl ToHtml for Tone {
+    fn append_html_to(&self, output: &mut Output) {
         let (shape, sign) = match self {
             Tone::Bad => ("M6 1h8l5 5v8l-5 5H6l-5-5V6z", "M7 7l6 6m0-6l-6 6"),
             Tone::Warn => ("M10 1.5L19 18H1z", "M10 7.5v4m0 3.5v.1"),
             Tone::Note => ("M10 1l9 9-9 9-9-9z", "M10 6v4.5m0 3.5v.1"),
             Tone::Good => ("M10 1a9 9 0 0 0 0 18a9 9 0 0 0 0-18z", "M6 10.5l3 3 5-6.5"),
         };
-        html! { svg.sign.(self.class()) viewBox="0 0 20 20" aria-hidden="true" { path d=(shape) {} path d=(sign) {} } }
+        output.push(html! { svg.sign.(self.class()) viewBox="0 0 20 20" aria-hidden="true" { path d=(shape) {} path d=(sign) {} } });
     }
 }
 
 /// A text of `redoubtctl`, with its backticks turned into code.
-pub fn prose(text: &str) -> Markup {
+pub fn prose(text: &str) -> Html {
     let text = printable(&without_passwords(&text.replace('\n', " ")));
     html! { @for (at, part) in text.split('`').enumerate() { @if at % 2 == 1 { code { (part) } } @else { (part) } } }
 }
 
 /// A command line, with a button that copies it.
-pub fn command(line: &str) -> Markup {
+pub fn command(line: &str) -> Html {
     let line = printable(line);
     html! { span.command { code { (line) } button.copy type="button" aria-label={ "Copy " (line) } {} } }
 }
 
-pub fn member_link(address: &str) -> Markup {
+pub fn member_link(address: &str) -> Html {
     html! { a href=(View::of_member(&address).link()) { (address) } }
 }
 
 /// A name with its value, within a `dl`.
-pub fn fact(name: &str, value: impl Render) -> Markup {
+pub fn fact(name: &str, value: impl ToHtml) -> Html {
     html! { div { dt { (name) } dd { (value) } } }
 }
 

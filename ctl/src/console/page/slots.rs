@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use redoubt_admin::deployment::Node;
 use redoubt_admin::link::nodes::ranges_text;
 use redoubt_wire::slot_set::SlotSet;
@@ -25,7 +25,7 @@ struct Move<'a> {
 }
 
 /// `order` has the indices of the shards, in the order in which they are numbered.
-pub fn draw(board: &Board, order: &[usize]) -> Markup {
+pub fn draw(board: &Board, order: &[usize]) -> Html {
     let deployment = &board.picture.deployment;
     let moves = Vec::from_iter(deployment.masters().flat_map(|master| moves_from(board, master)));
     let with_id =

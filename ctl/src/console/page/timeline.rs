@@ -1,6 +1,6 @@
 //! The history as a timeline, the newest event first.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use redoubt_history::{Event, Failover, Lacked, LastRun};
 
 use super::View;
@@ -45,7 +45,7 @@ pub fn title(entry: &Entry) -> &'static str {
     }
 }
 
-pub fn draw(board: &Board, view: &View) -> Markup {
+pub fn draw(board: &Board, view: &View) -> Html {
     let entries = entries(board, view);
     let items = Vec::from_iter(entries.chunk_by(|one, next| {
         let is_near = one.record.time_ms.abs_diff(next.record.time_ms) < FOLDED_MS;
@@ -79,7 +79,7 @@ pub fn draw(board: &Board, view: &View) -> Markup {
     }
 }
 
-fn item(alike: &[&Entry]) -> Markup {
+fn item(alike: &[&Entry]) -> Html {
     let sentence =
         |entry: &Entry, text: String| html! { p { (member_link(&subject(entry))) " " (text) "." } };
     let first = alike[0];
@@ -108,7 +108,7 @@ fn item(alike: &[&Entry]) -> Markup {
     }
 }
 
-fn phases(Failover { phases, .. }: &Failover) -> Markup {
+fn phases(Failover { phases, .. }: &Failover) -> Html {
     let before =
         |end: usize| phases[..end].iter().map(|phase| phase.duration_ms).fold(0, u64::saturating_add);
     let total_ms = before(phases.len());

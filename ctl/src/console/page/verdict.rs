@@ -1,6 +1,6 @@
 //! The top of the page: the verdict in one sentence, and the findings with their commands.
 
-use maud::{Markup, Render, html};
+use maud::{Html, Output, ToHtml, html};
 use redoubt_admin::deployment::findings::{Cause, Finding, Gravity, by_cause};
 use redoubt_admin::deployment::maintenance::span;
 
@@ -52,15 +52,15 @@ impl Verdict<'_> {
     }
 }
 
-impl Render for Verdict<'_> {
-    fn render(&self) -> Markup {
+impl ToHtml for Verdict<'_> {
+    fn append_html_to(&self, output: &mut Output) {
         let (board, deployment) = (self.board, &self.board.picture.deployment);
         let is_async = deployment.masters().any(|it| it.member.answers() && !it.member.info.wants_set());
         let entries = board.history.iter().flat_map(|history| &history.entries);
         let losses = entries.rev().filter_map(|entry| possible_loss(&entry.record)).take(UNFOLDED);
         let absences = deployment.members().filter_map(|member| Some(member.absence.as_ref()?.why()));
         let is_refused = absences.chain(&board.failure).any(|why| why.is_denied());
-        html! {
+        output.push(html! {
             section #verdict .(self.tone.class()) {
                 (self.tone)
                 div {
@@ -80,11 +80,11 @@ impl Render for Verdict<'_> {
                 }
                 @if board.failure.is_none() { (summary(board)) }
             }
-        }
+        });
     }
 }
 
-fn summary(board: &Board) -> Markup {
+fn summary(board: &Board) -> Html {
     let deployment = &board.picture.deployment;
     let up = deployment.members().filter(|member| member.answers()).count();
     let mut serving = deployment.serving();
@@ -104,7 +104,7 @@ fn summary(board: &Board) -> Markup {
 }
 
 /// The findings, each cause once and the thing to do first.
-pub fn findings(findings: &[Finding]) -> Markup {
+pub fn findings(findings: &[Finding]) -> Html {
     let causes = by_cause(findings);
     let (first, rest) = causes.split_at(causes.len().min(UNFOLDED));
     html! {
@@ -120,7 +120,7 @@ pub fn findings(findings: &[Finding]) -> Markup {
     }
 }
 
-fn finding(it: &Finding, gravity: Gravity, effects: &[&Finding]) -> Markup {
+fn finding(it: &Finding, gravity: Gravity, effects: &[&Finding]) -> Html {
     html! {
         article.finding {
             span.tag.(Tone::of(gravity).class()) { (Tone::of(gravity)) (word(gravity)) }
@@ -139,7 +139,7 @@ fn finding(it: &Finding, gravity: Gravity, effects: &[&Finding]) -> Markup {
 }
 
 /// The fix in words. Only its acts get a button, since a member's text may contain backticks too.
-fn fix(finding: &Finding) -> Markup {
+fn fix(finding: &Finding) -> Html {
     let text = finding.fix.to_string();
     let (mut rest, mut parts) = (text.as_str(), Vec::new());
     for line in &finding.fix.commands {

@@ -294,9 +294,7 @@ fn an_older_folder_gains_the_lines_of_init_and_keeps_its_own() {
     for own in site.folder.hosts.values_mut() {
         let before = own[NODE].clone();
         files::edit(own, NODE, |file| {
-            ["runtime-dir", "recover-after-power-cut", "sync-when-alone"]
-                .into_iter()
-                .for_each(|name| file.replace(&name.into(), []));
+            ["runtime-dir", "sync-when-alone"].into_iter().for_each(|name| file.replace(&name.into(), []));
             file.drop_emptied_paragraphs(&before);
         });
     }
@@ -304,7 +302,7 @@ fn an_older_folder_gains_the_lines_of_init_and_keeps_its_own() {
     append(
         site.folder.hosts.get_mut("10.0.0.2").unwrap(),
         NODE,
-        "recover-after-power-cut no\n# sync-when-alone yes",
+        "runtime-dir /run/own\n# sync-when-alone yes",
     );
     assert!(site.news().contains(&"    sync-when-alone yes".into()));
     site.add_new_lines();
@@ -312,7 +310,10 @@ fn an_older_folder_gains_the_lines_of_init_and_keeps_its_own() {
         |at: usize| changes::of_file(NODE, &site.machines[at].facts.files, site.wanted(&site.machines[at]));
     assert_eq!(
         [changed(0), changed(1)],
-        [NODE, "node-6379.conf (recover-after-power-cut: yes -> no, sync-when-alone: yes -> (none))"]
+        [
+            NODE,
+            "node-6379.conf (runtime-dir: /run/redoubt/node-6379 -> /run/own, sync-when-alone: yes -> (none))"
+        ]
     );
     assert!(site.news().is_empty());
 
