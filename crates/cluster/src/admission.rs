@@ -9,7 +9,7 @@
 //! | a member | it comes from the member's address, nothing answers there, or what answers there has no proof either |
 //! | an unknown node that knows no proofs | a member that is up knows none either, or this node is alone and has no slots |
 //!
-//! Where logins are needed but the nodes have no password for each other, no proof is valid.
+//! Where only users other than the default one have passwords, and the nodes have none for each other, no proof is valid.
 //!
 //! An operator adds any other such node with CLUSTER MEET on a member, which takes a login. Strangers get no answer, so
 //! they learn no member's id. The proof is no defence against somebody who reads the traffic: that takes TLS.
@@ -63,29 +63,45 @@ pub(super) enum Shown {
     NoProofs,
 }
 
+/// What a client needs to get into this node.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum Logins {
+    /// Nothing.
+    #[default]
+    Open,
+    /// Protected mode is in force.
+    LoopbackOnly,
+    /// A login. These are the hashes of the default user's passwords, which stand in if the nodes have none for each other.
+    Needed(Vec<Password>),
+}
+
 /// A node's state for admitting connections.
 #[derive(Debug, Default)]
 pub(super) struct Door {
-    is_protected: bool,
-    /// Clients have to log in, so a stranger is refused even if the nodes have no password to prove.
-    needs_login: bool,
+    logins: Logins,
     warned_at: Option<Ms>,
 }
 
 impl Cluster {
-    /// Sets whether protected mode is in force, in which only this host's connections are admitted, and whether clients have
-    /// to log in.
-    pub fn set_protected(&mut self, now: Now, is_protected: bool, needs_login: bool) {
+    /// Sets what clients need to get in. The bus asks no less.
+    pub fn set_logins(&mut self, now: Now, logins: Logins) {
         self.look_at_clock(now);
-        (self.door.is_protected, self.door.needs_login) = (is_protected, needs_login);
+        self.door.logins = logins;
         self.finish();
+    }
+
+    fn passwords(&self) -> &[Password] {
+        match &self.door.logins {
+            Logins::Needed(hashes) if self.config.passwords.is_empty() => hashes,
+            _ => &self.config.passwords,
+        }
     }
 
     /// The proof for a heartbeat on `conn`. A peer that has called without one is not shown ours.
     pub(super) fn proof_for(&self, conn: ConnId) -> Proof {
         let may_see = matches!(conn, ConnId::Out(_))
             || self.conns.get(&conn).is_some_and(|conn| conn.admission == Admission::Proven);
-        let Some(password) = self.config.passwords.first().filter(|_| may_see) else {
+        let Some(password) = self.passwords().first().filter(|_| may_see) else {
             return Proof::Withheld;
         };
         let signature = password.signature(&self.id()).finalize().into_bytes();
@@ -96,7 +112,7 @@ impl Cluster {
         let Proof::Given(proof) = &header.proof else { return false };
         let fits =
             |password: &Password| password.signature(&header.sender).verify_truncated_left(proof).is_ok();
-        self.config.passwords.iter().any(fits)
+        self.passwords().iter().any(fits)
     }
 
     /// Whether a message is to be processed. Otherwise its connection may be closed.
@@ -111,7 +127,10 @@ impl Cluster {
         }
         let (before, ip) = (known.admission, known.peer_ip.clone());
         let is_local = || ip.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback());
-        let admission = if before == Admission::Pending && self.door.is_protected && !is_local() {
+        let admission = if before == Admission::Pending
+            && self.door.logins == Logins::LoopbackOnly
+            && !is_local()
+        {
             Err(
                 "this node is in protected mode, which admits only the loopback. Set 'requirepass' and 'masterauth' on \
                  all nodes, or 'protected-mode no' where the network itself is closed",
@@ -125,7 +144,7 @@ impl Cluster {
                 "it cannot prove the password. To add a node of Redis, Valkey or Redoubt 0.5, send CLUSTER MEET with its \
                  address to a member",
             )
-        } else if self.config.passwords.is_empty() {
+        } else if self.passwords().is_empty() {
             Err(
                 "clients have to log in here, and the nodes have no password for each other. Give all nodes the same \
                  'masterauth', or send CLUSTER MEET with its address to a member",
@@ -146,7 +165,7 @@ impl Cluster {
     }
 
     fn needs_no_proof(&self, header: &Header, ip: &str) -> bool {
-        if self.config.passwords.is_empty() && !self.door.needs_login {
+        if self.passwords().is_empty() && !matches!(self.door.logins, Logins::Needed(_)) {
             return true;
         }
         if let Some(member) = self.members.find(&header.sender).filter(|key| *key != self.me) {
@@ -158,14 +177,14 @@ impl Cluster {
         let is_new = self.members.len() == 1 && self.members[self.me].slot_count == 0;
         // A member of ours with another password opens no door, or a change of the password would.
         let knows_none = |node: &Node| node.shown == Shown::NoProofs && node.link.is_some_and(|link| link.up);
-        let could_prove = header.proof != Proof::Unknown && !self.config.passwords.is_empty();
+        let could_prove = header.proof != Proof::Unknown && !self.passwords().is_empty();
         !could_prove && (is_new || self.members.iter().any(|(_, node)| knows_none(node)))
     }
 
     /// Notes whether the node that we have called has a proof. Ends a CLUSTER MEET with one that ought to have.
     fn admits_answer(&mut self, conn: ConnId, header: &Header) -> bool {
         let Some(called) = self.conns.get(&conn).and_then(|conn| conn.node) else { return true };
-        let lacks_proof = !self.config.passwords.is_empty() && !self.is_proven(header);
+        let lacks_proof = !self.passwords().is_empty() && !self.is_proven(header);
         let node = &mut self.members[called];
         if node.handshake && lacks_proof && header.proof != Proof::Unknown {
             let ip = node.ip.clone();
@@ -330,7 +349,7 @@ mod tests {
     #[test]
     fn logins_without_a_password_of_the_nodes_admit_only_members() {
         let mut member = with_password(node(0, at(0)), "");
-        member.set_protected(at(0), false, true);
+        member.set_logins(at(0), Logins::Needed(Vec::new()));
         for password in [None, Some("")] {
             assert_eq!(meet(&mut member, STRANGER, header_of(newcomer(), password)), None);
         }
@@ -338,9 +357,17 @@ mod tests {
     }
 
     #[test]
+    fn the_default_users_password_stands_in_for_that_of_the_nodes() {
+        let mut member = with_password(node(0, at(0)), "");
+        member.set_logins(at(0), Logins::Needed(vec![Password("hash".into())]));
+        assert_eq!(meet(&mut member, STRANGER, header_of(newcomer(), Some("other"))), None);
+        assert!(meet(&mut member, STRANGER, header_of(newcomer(), Some("hash"))).is_some());
+    }
+
+    #[test]
     fn protected_mode_admits_only_the_loopback() {
         let mut member = with_password(node(0, at(0)), "");
-        member.set_protected(at(0), true, false);
+        member.set_logins(at(0), Logins::LoopbackOnly);
         assert_eq!(meet(&mut member, STRANGER, header_of(newcomer(), Some(""))), None);
         assert!(meet(&mut member, "127.0.0.1", header_of(newcomer(), Some(""))).is_some());
     }

@@ -13,7 +13,7 @@ use redoubt_values::{List, Set};
 use redoubt_wire::resp::reply::Protocol;
 
 use super::Engine;
-use super::error::{CommandError, Handled, WRONG_TYPE};
+use super::error::{CommandError, WRONG_TYPE};
 use super::load::Loading;
 use crate::config::KeyspaceEvents;
 use crate::effects::Effects;
@@ -389,11 +389,6 @@ pub fn as_set_mut(object: &mut Object) -> Result<&mut Set, CommandError> {
         ValueMut::Set(set) => Ok(set),
         _ => Err(WRONG_TYPE),
     }
-}
-
-/// Fails unless the object is of `kind`.
-pub fn expect_kind(object: &Object, kind: Kind) -> Handled {
-    if object.kind() == kind { Ok(()) } else { Err(WRONG_TYPE) }
 }
 
 #[cfg(test)]

@@ -138,8 +138,9 @@ impl Engine {
             return Err(error::no_permission(&denied.text(session.user(), &command.full_name)));
         }
         self.route(session, command, args, flags)?;
+        // A transaction is judged as a whole, since it may read such a key before it writes.
         if session.was_refused && flags.has(Flags::WRITE)
-            || session.follows_refusal(command, args, self.running.now_ms)
+            || !session.tx.open && session.destroys_unread(command, args, self.running.now_ms)
         {
             return Err(AFTER_REFUSAL);
         }
@@ -219,18 +220,7 @@ impl Engine {
             && (flags.has(Flags::READONLY) || flags.has(Flags::WRITE))
             && self.settings.config.replica_serve_stale_data == StaleData::Auto
             && self.replication.link().is_some_and(|link| link.in_sync_until().is_none())
-            && (self.dataset.is_partial
-                || self.dataset.keyspace.is_empty()
-                || self.has_keys_of_other_shards())
-    }
-
-    /// Whether the data are those of a former shard, or older than a reshard.
-    #[cold]
-    fn has_keys_of_other_shards(&self) -> bool {
-        let Some(member) = &self.cluster else { return false };
-        let keys = &self.dataset.keyspace;
-        (0..redoubt_wire::slots::SLOT_COUNT)
-            .any(|slot| keys.slot_len(slot) > 0 && !member.map.is_of_my_shard(slot))
+            && (self.dataset.is_partial || self.dataset.keyspace.is_empty() || self.has_foreign_keys())
     }
 
     /// Whether a pause postpones the command: a client's, or one of our master's stream.

@@ -34,7 +34,7 @@ pub(crate) use unread::Unread;
 /// The room under any `maxmemory-clients`. A socket can take this much at once, and the client then holds nothing.
 const LEAST_BYTES: usize = 8 << 20;
 /// The room that is left when owed replies have taken all that they may.
-const LAST_BYTES: usize = 64 << 10;
+pub(crate) const LAST_BYTES: usize = 64 << 10;
 
 /// The beginning of each error that refuses a command for lack of room.
 const REFUSAL: &str = "OOM The command needs more than";

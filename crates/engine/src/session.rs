@@ -21,7 +21,6 @@ use super::dismissal::Dismissal;
 use super::notifications::Move;
 use super::pubsub::Subscriptions;
 use super::transaction::Transaction;
-use crate::commands::spec::Flags;
 use crate::config::{OutputLimit, OutputLimits};
 use crate::room::Unread;
 
@@ -141,10 +140,10 @@ pub struct Session {
     pub is_owed: bool,
     /// The Unix time at which it last did so.
     pub(crate) removed_at_ms: i64,
-    /// The key of a refused read, which the client's writes must not destroy.
-    pub(crate) unread: Option<Unread>,
-    /// The key of the last command that has left its work to the driver, which may yet refuse it.
-    pub(crate) unanswered: Option<Unread>,
+    /// The keys of refused reads, which the client's writes must not destroy.
+    pub(crate) unread: Option<Box<Unread>>,
+    /// The same for the last command that has left its work to the driver, which may yet refuse it.
+    pub(crate) unanswered: Vec<u64>,
     /// A command of the client's current pipeline was refused for lack of room, so its further writes are too.
     pub was_refused: bool,
     /// Bytes of unparsed requests and of unsent replies, as the driver last reported them.
@@ -217,7 +216,7 @@ impl Session {
             is_owed: false,
             removed_at_ms: 0,
             unread: None,
-            unanswered: None,
+            unanswered: Vec::new(),
             was_refused: false,
             buffers: Buffers::default(),
         }
@@ -275,16 +274,15 @@ impl Session {
     }
 
     /// Notes that the driver's work for the last command has lacked room. `is_in_pipeline` if more input has arrived.
-    pub fn note_late_refusal(&mut self, is_in_pipeline: bool) {
+    pub fn note_late_refusal(&mut self, is_in_pipeline: bool, now_ms: i64) {
         self.was_refused |= is_in_pipeline;
-        self.unread = self.unanswered.take().or(self.unread);
+        self.unread.get_or_insert_default().add(std::mem::take(&mut self.unanswered), now_ms);
     }
 
-    /// Whether this call has to be refused, since it might delete what a refused command was to read.
+    /// Whether this call might destroy a key whose read was refused.
     #[inline]
-    pub(crate) fn follows_refusal(&self, command: &Command, args: &[&[u8]], now_ms: i64) -> bool {
-        self.was_refused && command.has(Flags::WRITE)
-            || self.unread.is_some_and(|unread| unread.forbids(command, args, now_ms))
+    pub(crate) fn destroys_unread(&self, command: &Command, args: &[&[u8]], now_ms: i64) -> bool {
+        self.unread.as_ref().is_some_and(|unread| unread.forbids(command, args, now_ms))
     }
 
     /// Notes that all of the client's input is executed, so that its next command probably begins a new pipeline.

@@ -69,10 +69,21 @@ impl<S: Socket> Connection<S> {
         match timeout(Duration::from_secs(1), self.wait(READ_BYTES, most)).await {
             Ok(Event::Close(Close::Now)) => return false,
             Ok(Event::Read) if self.has_sent_too_much() => return false,
+            Ok(Event::Read) => self.report_input(),
             Ok(Event::Close(Close::AfterReplies)) => self.closing = true,
             Ok(_) | Err(_) => {}
         }
         true
+    }
+
+    /// Measures a client whose input has grown between two batches, so that no key is evicted for it.
+    fn report_input(&self) {
+        let (mut core, Some(work)) = (self.client.shared.visit(), &self.work) else { return };
+        if let Some(session) = core.engine.clients.sessions.get_mut(self.client.id) {
+            (session.buffers.input, session.buffers.input_free) =
+                (work.input.pending().len(), work.input.free());
+        }
+        core.weigh_client(self.client.id);
     }
 
     /// Bytes that wait to be sent.

@@ -102,7 +102,7 @@ impl<S: Socket> Connection<S> {
             if is_refusal(&bytes)
                 && let Some(session) = shared.visit().engine.clients.sessions.get_mut(self.client.id)
             {
-                session.note_late_refusal(!self.pending_input().is_empty());
+                session.note_late_refusal(!self.pending_input().is_empty(), clock::unix_ms());
             }
             if let (Some(work), false) = (&mut self.work, silent) {
                 let hold = sees_keys.then(|| hold_late_answer(&shared)).flatten();

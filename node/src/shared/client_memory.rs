@@ -314,6 +314,12 @@ mod tests {
         let pipeline = format!("LPOP jobs\r\nEXISTS {}\r\n", &job[..20_000]).repeat(300);
         let exchange = async {
             worker.write_all(pipeline.as_bytes()).await.unwrap();
+            let owed = stage.shared.lock().engine.clients.sessions.owed_bytes;
+            let input = stage.shared.lock().engine.clients.sessions.iter().map(|it| it.buffers.input).max();
+            assert!(
+                input > Some(1_000_000) && Some(owed) > input,
+                "the waiting input counts: {input:?} of {owed}"
+            );
             let expected = format!("$100000\r\n{job}\r\n:0\r\n").repeat(300);
             let mut seen = vec![0; expected.len()];
             worker.read_exact(&mut seen).await.unwrap();

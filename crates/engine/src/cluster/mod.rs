@@ -18,6 +18,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use redoubt_cluster as cluster;
+use redoubt_cluster::admission::{Logins, Password};
 use redoubt_cluster::message::Body;
 use redoubt_cluster::slot_map::SlotMap;
 use redoubt_cluster::{Audience, Cluster, ConnId, Input, Ms, NEVER, Now};
@@ -25,6 +26,7 @@ use redoubt_insync::Summary;
 use redoubt_keyspace::Keyspace;
 use redoubt_replication::hold::Hold;
 use redoubt_replication::info::LinkState;
+use redoubt_wire::acl::User;
 use redoubt_wire::slot_set::SlotSet;
 use slot_stats::SlotStats;
 
@@ -80,6 +82,8 @@ pub struct Member {
     map_is_new: bool,
     /// One of the orders that are being carried out has given the node another master.
     follows_anew: bool,
+    /// As of the last slot map, this replica had keys of slots that its shard does not own.
+    has_foreign_keys: bool,
     /// The cost of commands, by slot.
     pub stats: SlotStats,
     /// The slot of the running command, if it has keys.
@@ -92,8 +96,8 @@ pub struct Member {
     loads: bool,
     /// The last report to the state machine said that the node is shutting down.
     shuts_down: bool,
-    /// Whether protected mode was in force, as last told to the state machine.
-    protection: (bool, bool),
+    /// The default user, `protected-mode` and whether the bus has only TLS, as the state machine was last told.
+    logins: Option<(Arc<User>, bool, bool)>,
     /// The last report to the state machine on the offset of the data that this replica has from its own files.
     loaded_offset: u64,
     /// The last report to the state machine said that this replica follows its master's stream.
@@ -155,13 +159,14 @@ impl Engine {
             map: Arc::default(),
             map_is_new: false,
             follows_anew: false,
+            has_foreign_keys: false,
             stats: SlotStats::default(),
             slot: None,
             lost: SlotSet::default(),
             owes_offset: false,
             loads: false,
             shuts_down: false,
-            protection: (false, false),
+            logins: None,
             loaded_offset: 0,
             is_fed: false,
             standing: (false, false),
@@ -172,19 +177,36 @@ impl Engine {
         self.take_orders();
     }
 
-    /// Tells the bus whether protected mode is in force. A bus with TLS needs none, since each node shows a certificate.
+    /// Tells the bus what clients need to get in. A bus with TLS needs none of it, since each node shows a certificate.
     fn protect_bus(&mut self) {
-        let config = &self.settings.config;
-        let has_only_tls = config.tls_cluster && config.port != config.tls_port;
-        let is_guarded = self.cluster.is_some() && !has_only_tls && config.protected_mode;
-        let is_protected = is_guarded && self.is_protected();
-        let needs_login = is_guarded && !is_protected;
-        if let Some(member) = &mut self.cluster
-            && std::mem::replace(&mut member.protection, (is_protected, needs_login))
-                != (is_protected, needs_login)
+        let (config, user) = (&self.settings.config, self.clients.acl.users().default_user());
+        let Some(member) = &mut self.cluster else { return };
+        let modes = (config.protected_mode, config.tls_cluster && config.port != config.tls_port);
+        if member.logins.as_ref().is_some_and(|told| Arc::ptr_eq(&told.0, user) && (told.1, told.2) == modes)
         {
-            member.visit(|cluster, now| cluster.set_protected(now, is_protected, needs_login));
+            return;
         }
+        member.logins = Some((user.clone(), modes.0, modes.1));
+        let hashes = user.passwords().iter().map(|hash| Password(hash.as_bytes().into()));
+        let logins = match modes {
+            (_, true) => Logins::Open,
+            (true, _) if user.needs_no_password() => Logins::LoopbackOnly,
+            _ if user.is_open() => Logins::Open,
+            _ => Logins::Needed(hashes.collect()),
+        };
+        member.visit(|cluster, now| cluster.set_logins(now, logins));
+    }
+
+    fn look_for_foreign_keys(&mut self) {
+        let (Some(member), keys) = (&mut self.cluster, &self.dataset.keyspace) else { return };
+        let is_foreign = |slot| keys.slot_len(slot) > 0 && !member.map.is_of_my_shard(slot);
+        member.has_foreign_keys =
+            member.map.me().is_some_and(|me| me.master.is_some()) && SlotSet::full().iter().any(is_foreign);
+    }
+
+    /// Whether the data are those of a former shard.
+    pub(crate) fn has_foreign_keys(&self) -> bool {
+        self.cluster.as_ref().is_some_and(|member| member.has_foreign_keys)
     }
 
     /// The node's cluster state, or an error if cluster mode is off.
@@ -239,6 +261,7 @@ impl Engine {
             cluster::Output::Route(map) => {
                 self.enter_shard(map.shard);
                 self.take_map(map);
+                self.look_for_foreign_keys();
             }
             cluster::Output::InSync(duty) => self.do_duty(duty),
             cluster::Output::Follow { node, ip, port } => {

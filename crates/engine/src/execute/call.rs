@@ -9,7 +9,7 @@ use crate::Engine;
 use crate::commands::{Command, Cx};
 use crate::error::Handled;
 use crate::request::{Hole, Task};
-use crate::room::{Unread, is_refusal};
+use crate::room::{LAST_BYTES, Unread, is_refusal};
 use crate::session::Session;
 
 impl Engine {
@@ -35,8 +35,13 @@ impl Engine {
             self.running.commits - commits,
             self.running.effects_seen - effects
         );
-        // Even a DEL of its own may follow the read that has fetched the data.
-        if self.running.effects_seen > effects && command.removes.applies_to(args, Caller::Exec) {
+        // Even a DEL of its own may follow the read that has fetched the data. And a long reply of a script or a transaction
+        // may be what it has overwritten.
+        if self.running.effects_seen > effects
+            && (command.removes.applies_to(args, Caller::Exec)
+                || reply.buf.len() - start > LAST_BYTES
+                || self.running.holes.len() > holes)
+        {
             (session.is_owed, session.removed_at_ms) = (true, self.running.now_ms);
         }
         if self.changes.is_on() {
@@ -59,18 +64,8 @@ impl Engine {
         if failed {
             self.fail(result, start, holes, reply);
         }
-        if reply.is_cut() || failed && self.running.has_limited_room() && is_refusal(&reply.buf[start..]) {
-            session.unread = Unread::of(command, args, self.running.now_ms).or(session.unread);
-            // Further pops may follow a refused one, since each delivers what it removes.
-            session.was_refused |= !reply.is_cut() && !command.removes.applies_to(args, caller);
-        } else if !failed
-            && let Some(unread) = session.unread
-            && unread.ends_with(command, args, self.running.now_ms)
-        {
-            session.unread = None;
-        }
-        if self.running.holes.len() > holes && self.running.has_limited_room() {
-            session.unanswered = Unread::of(command, args, self.running.now_ms);
+        if failed || reply.is_cut() || session.unread.is_some() || self.running.holes.len() > holes {
+            self.note_unread(session, command, args, caller, (start, holes), reply);
         }
         let tick = (self.driver.ticks)();
         let mut spent = tick.saturating_sub(std::mem::replace(&mut self.running.last_tick, tick));
@@ -89,6 +84,46 @@ impl Engine {
             self.figures.stats.by_command[command.index].failed += 1;
         }
         Executed::Done
+    }
+
+    /// Protects the keys of a call that has lacked room, or ends that after a read. Its reply begins at `start`, after so many `holes`.
+    #[cold]
+    fn note_unread(
+        &self,
+        session: &mut Session,
+        command: &Command,
+        args: &[&[u8]],
+        caller: Caller,
+        (start, holes): (usize, usize),
+        reply: &Reply,
+    ) {
+        let (now_ms, answer) = (self.running.now_ms, reply.buf.get(start..).unwrap_or_default());
+        if !self.running.has_limited_room() {
+            return;
+        }
+        if reply.is_cut() || is_refusal(answer) {
+            session.unread.get_or_insert_default().add(Unread::read_by(command, args), now_ms);
+            // Further pops may follow a refused one, since each delivers what it removes.
+            session.was_refused |= !reply.is_cut() && !command.removes.applies_to(args, caller);
+            return;
+        }
+        if let Some(unread) = &mut session.unread
+            && !session.was_refused
+            && !answer.starts_with(b"-")
+        {
+            unread.note_success(command, args);
+        }
+        session.unread.take_if(|unread| unread.is_over(now_ms));
+        if self
+            .running
+            .holes
+            .get(holes..)
+            .unwrap_or_default()
+            .iter()
+            .any(|hole| matches!(hole.task, Task::Work(_)))
+        {
+            session.unanswered = Unread::read_by(command, args);
+        }
     }
 
     /// Records a call that took `ns` nanoseconds in the command's statistics.

@@ -349,8 +349,7 @@ fn no_write_follows_a_refused_read() {
 
 #[test]
 fn the_late_part_of_a_pipeline_destroys_no_key_whose_read_was_refused() {
-    for (refused, again) in [("SORT_RO l ALPHA", "SORT_RO l BY nosort LIMIT 0 1"), ("LPOP l 12", "LPOP l 1")]
-    {
+    for refused in ["SORT_RO l ALPHA", "LPOP l 12"] {
         let mut h = full_of_jobs();
         assert!(h.run(refused).starts_with("-OOM The command needs"), "{refused}");
         for line in
@@ -365,10 +364,31 @@ fn the_late_part_of_a_pipeline_destroys_no_key_whose_read_was_refused() {
         );
         h.run("LTRIM l 0 -1");
         assert_eq!(h.run("LLEN l"), ":12\r\n");
-        h.engine.driver.memory_used = || 0;
-        assert!(!h.run(again).starts_with('-'), "{again}");
+        assert!(h.run("DEL l").starts_with("-OOM"), "a length or a pop is no read of what was refused");
+        assert!(h.run("LRANGE l 0 0").starts_with("*1\r\n"));
         assert_eq!(h.run("DEL l"), ":1\r\n", "the client has read again");
     }
+}
+
+#[test]
+fn each_key_of_several_refused_reads_is_protected_whatever_their_pipeline_reads_later() {
+    let mut h = full_of_jobs();
+    pipeline(&mut h, "SET other 1; RPOP l; MGET other k k k k k k k k k k; LRANGE l 0 -1; LRANGE l 0 0");
+    for key in ["other", "k", "l"] {
+        assert!(h.run(&format!("DEL {key}")).starts_with("-OOM The write is refused"), "{key}");
+    }
+}
+
+#[test]
+fn the_protection_of_a_key_stops_no_unit_halfway_and_none_that_reads_in_smaller_parts() {
+    let mut h = full_of_jobs();
+    h.run("SORT_RO l ALPHA");
+    let script =
+        "EVAL \"redis.call('incr', 'a') redis.call('ltrim', 'l', 0, -1) return redis.call('incr', 'b')\" 0";
+    assert_eq!(h.run(script), ":1\r\n");
+    assert!(pipeline(&mut h, "MULTI; SORT_RO l ALPHA; LTRIM l 1 0; EXEC").contains("-EXECABORT"));
+    assert!(pipeline(&mut h, "MULTI; LRANGE l 0 0; LTRIM l 1 -1; EXEC").ends_with("\r\n+OK\r\n"));
+    assert_eq!([h.run("LLEN l"), h.run("DEL l")], [":11\r\n", ":1\r\n"]);
 }
 
 #[test]
@@ -391,7 +411,13 @@ fn an_applications_own_error_is_no_refusal() {
 
 #[test]
 fn only_a_client_that_has_removed_data_is_owed_and_for_a_while_after_its_replies_have_left() {
-    for (line, is_owed) in [("INCR n", false), ("SET k v", false), ("LPOP l", true), ("DEL l", true)] {
+    for (line, is_owed) in [
+        ("INCR n", false),
+        ("SET k v", false),
+        ("LPOP l", true),
+        ("DEL l", true),
+        ("EVAL \"local all = redis.call('get', 'k') redis.call('set', 'k', '') return all\" 0", true),
+    ] {
         let mut h = full_of_jobs();
         run(&mut h, line);
         let session = h.engine.clients.sessions.get_mut(h.client).unwrap();

@@ -38,6 +38,9 @@ impl Engine {
             return Ok(());
         };
         self.may_begin_writes().map_err(discarded)?;
+        self.spares_unread(session, queue).map_err(discarded)?;
+        // Nothing stops it halfway. And if it is discarded, so is the delete behind its refused read.
+        let unread = session.unread.take();
         let room_to_begin = room.max(self.room_up_to(DRAINING_PERCENT));
         let output_end = start.saturating_add(self.output_room(session));
         let (mut has_acted, mut is_over_output_limit) = (false, false);
@@ -65,6 +68,7 @@ impl Engine {
             let lacks_room = !is_over_output_limit && (reply.is_cut() || is_refusal(&reply.buf[at..]));
             if lacks_room && !has_acted && !has_changed {
                 reply.limit_to(usize::MAX);
+                session.unread = unread;
                 return Err(discarded(refusal(room)));
             }
             if lacks_room && reply.is_cut() {
@@ -76,6 +80,22 @@ impl Engine {
             }
             has_acted |= !queued.command.has(Flags::READONLY);
         }
+        if let Some(mut unread) = unread.filter(|_| session.unread.is_none()) {
+            queue.iter().for_each(|queued| unread.note_success(queued.command, &queued.args()));
+            session.unread = Some(unread);
+        }
+        Ok(())
+    }
+
+    /// Fails if a command of the queue might destroy a key whose read was refused, and no earlier one reads it.
+    fn spares_unread(&self, session: &Session, queue: &[Queued]) -> Handled {
+        let Some(mut unread) = session.unread.clone() else { return Ok(()) };
+        for queued in queue {
+            if unread.forbids(queued.command, &queued.args(), self.running.now_ms) {
+                return Err(AFTER_REFUSAL);
+            }
+            unread.note_success(queued.command, &queued.args());
+        }
         Ok(())
     }
 
@@ -84,7 +104,7 @@ impl Engine {
         let (command, args) = (queued.command, queued.args());
         let error = match self.permit(session, command, &args, Context::Multi) {
             Err(denied) => error::no_longer_permitted(denied.text_in_exec()),
-            Ok(()) if session.follows_refusal(command, &args, self.running.now_ms) => AFTER_REFUSAL,
+            Ok(()) if session.was_refused && command.has(Flags::WRITE) => AFTER_REFUSAL,
             Ok(()) => {
                 self.call(session, command, &args, reply, Caller::Exec);
                 return;

@@ -218,7 +218,9 @@ impl Run<'_> {
                 engine.script_may_grow(before)?;
             }
         }
-        if self.session.follows_refusal(command, args, engine.running.now_ms) {
+        if command.has(Flags::WRITE) && self.session.was_refused
+            || !self.has_written && self.session.destroys_unread(command, args, engine.running.now_ms)
+        {
             return Err(AFTER_REFUSAL);
         }
         if command.has(Flags::WRITE) && !self.has_written {

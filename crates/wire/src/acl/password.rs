@@ -14,6 +14,11 @@ impl PasswordHash {
         PasswordHash(Sha256::digest(password).into())
     }
 
+    /// The hash itself.
+    pub fn as_bytes(&self) -> &[u8] {
+        &self.0
+    }
+
     /// Parses a hash of 64 lowercase hexadecimal digits.
     pub fn from_hex(hex: &[u8]) -> Option<PasswordHash> {
         let (pairs, []) = hex.as_chunks::<2>() else { return None };

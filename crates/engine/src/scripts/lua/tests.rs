@@ -140,7 +140,7 @@ fn similar_strings_have_the_hashes_that_redis_gives_them() {
     assert_eq!(eval(&mut Harness::new(), script), "+ 16 15 14 13 10 9 12 11 1 2 8 7 6 5 4 3");
 }
 
-/// Redis accepts such a text. But a replica of release 0.4 could not compile it, and would leave its in-sync set.
+/// Redis accepts such a text. But a replica of release 0.5 could not compile it, and would leave its in-sync set.
 #[test]
 fn a_long_string_may_not_hold_opening_brackets() {
     assert!(eval(&mut Harness::new(), "return [[a[[b]]").contains("nesting of [[...]] is deprecated"));
