@@ -133,7 +133,15 @@ impl Core {
         // A Sentinel that was forgotten and has returned is met again when a node passes its hello on.
         self.masters[m].pruned.retain(|id| id != hello.run_id);
         let Some(peer) = self.masters[m].peers.get(hello.run_id) else { return false };
-        peer.me.addr.is(hello.host, hello.port) && peer.me.addr.is(&source.to_string(), hello.port)
+        // Behind NAT a peer calls from another address. Its news then come through the nodes.
+        let has_news = hello.epoch > self.epoch || hello.config_epoch > self.masters[m].newest_config_epoch();
+        peer.me.addr.is(hello.host, hello.port) && (!has_news || self.has_peer_at(source))
+    }
+
+    /// Whether we know a Sentinel on the host with this address.
+    pub fn has_peer_at(&self, ip: IpAddr) -> bool {
+        let (ip, mut peers) = (ip.to_string(), self.masters.iter().flat_map(|master| master.peers.values()));
+        peers.any(|peer| peer.me.addr.is(&ip, peer.me.addr.port))
     }
 
     /// Handles another Sentinel's hello message; `direct` if that Sentinel sent it to us itself.

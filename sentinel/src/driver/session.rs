@@ -7,6 +7,7 @@ use redoubt_wire::resp::reply::{Protocol, Reply};
 use redoubt_wire::session::{client, login};
 
 use super::acl::Acl;
+use super::acl::guests;
 use super::caller::Caller;
 use super::clients::Client;
 use super::command_table;
@@ -87,14 +88,9 @@ impl Driver {
         if spec.parent != Some("client") {
             client.tracking.end_caching();
         }
-        if spec.name == "publish"
-            && self.settings.protected_mode.is_none()
-            && let Some(source) = Acl::guest_address(client)
-            && !self.core.admits_hello(&argv[2], source)
+        if let Some(source) = Acl::guest_address(client).filter(|_| self.settings.protected_mode.is_none())
+            && let Some(reply) = guests::answer_to_stranger(&mut self.core, spec, &argv, source, protocol)
         {
-            // A new Sentinel sends its hello before we have met it through a node, so this is no error.
-            let mut reply = Reply::new(protocol);
-            reply.integer(0);
             return self.then(id, Then::Reply(reply), now);
         }
         if (spec.parent, spec.name) == (Some("sentinel"), "config")

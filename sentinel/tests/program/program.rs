@@ -217,12 +217,15 @@ fn with_netns_and_redis_cli_other_hosts_cannot_change_a_sentinel_without_a_passw
             # A call to 10.0.0.2 comes from 10.0.0.1, as if that were another host.
             redis-cli -h 10.0.0.2 -p 26379 PUBLISH __sentinel__:hello "10.0.0.1,1,a,50,m,10.0.0.9,1,50" >/dev/null
             redis-cli -h 10.0.0.2 -p 26379 SENTINEL GET-MASTER-ADDR-BY-NAME m | head -n 1
+            redis-cli -h 10.0.0.2 -p 26379 SENTINEL INSYNC m HEAR report | head -n 1 | cut -d ' ' -f 1
             for host in 10.0.0.2 10.0.0.1; do
                 redis-cli -h $host -p 26379 SENTINEL SET m quorum 1 | head -n 1 | cut -d ' ' -f 1
             done
             kill $!; wait
         done"#;
-    for (lines, answers) in [("", "127.0.0.1\nDENIED\nOK\n"), ("protected-mode no\n", "10.0.0.9\nOK\nOK\n")] {
+    for (lines, answers) in
+        [("", "127.0.0.1\nDENIED\nDENIED\nOK\n"), ("protected-mode no\n", "10.0.0.9\nERR\nOK\nOK\n")]
+    {
         let mut command = Command::new("unshare");
         command.args(["-rn", "sh", "-c", script, OURS]).arg(dir.path()).arg(lines);
         let output = String::from_utf8(command.output().unwrap().stdout).unwrap();

@@ -2,8 +2,8 @@
 //!
 //! Under a shared authority, anybody with a certificate could otherwise answer at a node's address. As in Redis 8.12, the
 //! certificate has to name the host, unless `tls-expected-peer-name` names the members. Many deployments have one
-//! certificate for all hosts, without their addresses, so a name of the caller's own certificate will do as well. Only
-//! `localhost` will not, which any certificate may have.
+//! certificate for all hosts, without their addresses, so a name of the caller's own certificate will do as well. Any
+//! certificate may have `localhost`, so that counts only if all names are the same.
 
 use std::io::{self, ErrorKind};
 use std::net::IpAddr;
@@ -32,7 +32,9 @@ impl Certificates {
                 .filter(|name| *name != "localhost")
                 .cloned(),
         );
-        if shown.addresses.contains(&ip) || shown.has_name_in(&names) {
+        let is_like_own =
+            loaded.own_certificates().any(|own| own.names() == shown.names() && !own.names().is_empty());
+        if is_like_own || shown.addresses.contains(&ip) || shown.has_name_in(&names) {
             return Ok(());
         }
         let text = format!(
@@ -64,8 +66,9 @@ mod tests {
                 .is_ok()
         };
         assert!(accepts(&own, "node", &["10.0.0.1"], "10.0.0.1"));
-        let local = authority.equip(folder.path(), "admin", &["localhost"]).unwrap();
-        assert!(!accepts(&local, "app", &["localhost"], "10.0.0.1"));
+        let local = authority.equip(folder.path(), "admin", &["localhost", "admin.example"]).unwrap();
+        assert!(!accepts(&local, "app", &["localhost", "app.example"], "10.0.0.1"));
+        assert!(accepts(&local, "admin", &["localhost", "admin.example"], "10.0.0.1"));
         assert!(accepts(&own, "node", &["*.db.example"], "one.db.example"));
         assert!(accepts(&own, "all-hosts", &[], "10.0.0.1"));
         assert!(accepts(&own, "application", &[], "127.0.0.1"));

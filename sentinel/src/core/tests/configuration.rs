@@ -253,4 +253,5 @@ fn without_a_password_only_a_known_sentinel_announces_a_master_and_only_from_its
     assert!(!admits(&hello(1), "192.0.2.1"));
     assert!(!admits(&hello(1).replace(&peer(1), "192.0.2.1"), &peer(1)));
     assert!(!admits(&hello(5), &peer(5)));
+    assert!(admits(&super::solo::hello_text(1, 0, 0, 0), "192.0.2.1"), "it may agree from behind NAT");
 }

@@ -3,7 +3,12 @@
 //! The tutorials' files look like that, so the Sentinels of such a deployment, its applications and its agents have to work.
 //! They need discovery and votes. Whatever changes the Sentinel, or shows its secrets, is left to its own host.
 
+use std::net::IpAddr;
+
 use redoubt_wire::commands::spec::CommandSpec;
+use redoubt_wire::resp::reply::{Protocol, Reply};
+
+use crate::core::Core;
 
 /// The commands that are allowed with all their subcommands.
 const COMMANDS: &str =
@@ -30,6 +35,27 @@ pub(super) fn check(spec: &CommandSpec) -> Result<(), String> {
         "DENIED This Sentinel has no password, so it takes '{full_name}' only from its own host. To allow it from other hosts, \
          set 'requirepass' in its configuration file, or 'protected-mode no' where the network itself is closed."
     ))
+}
+
+/// The reply to a call that could name another master, unless it comes from a Sentinel that we know.
+pub(crate) fn answer_to_stranger(
+    core: &mut Core,
+    spec: &CommandSpec,
+    argv: &[Vec<u8>],
+    source: IpAddr,
+    protocol: Protocol,
+) -> Option<Reply> {
+    let mut reply = Reply::new(protocol);
+    match spec.name {
+        // A new Sentinel sends its hello before we have met it through a node, so this is no error.
+        "publish" if !core.admits_hello(&argv[2], source) => reply.integer(0),
+        "insync" if argv.len() > 3 && !core.has_peer_at(source) => reply.error(&format!(
+            "DENIED This Sentinel has no password, and knows no Sentinel at {source}. If one calls from there, as behind NAT, set \
+             'requirepass' on all of them, or 'protected-mode no' where the network itself is closed."
+        )),
+        _ => return None,
+    }
+    Some(reply)
 }
 
 #[cfg(test)]

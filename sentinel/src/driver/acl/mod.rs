@@ -5,7 +5,7 @@
 //! the state, or in the file that `aclfile` names.
 
 mod catalog;
-mod guests;
+pub(super) mod guests;
 mod settings;
 
 use std::net::{IpAddr, SocketAddr};
