@@ -15,6 +15,8 @@ use super::netlink::{Connection, Family};
 const SOCK_DIAG_BY_FAMILY: u16 = 20;
 const SOCK_DESTROY: u16 = 21;
 const ESTABLISHED: u32 = 1 << 1;
+/// The state of a connection that the node has closed. Without the address, its client has not been told.
+const FIN_WAIT1: u32 = 1 << 4;
 /// The time limit for resetting connections. The next holder waits meanwhile, and so do the leases of other masters.
 const LIMIT: Duration = Duration::from_millis(50);
 /// The interval at which connections are counted while they end.
@@ -27,7 +29,7 @@ type SocketId = [u8; 48];
 pub(super) fn wait_for_end(address: IpAddr, limit: Duration) -> Result<(), Errno> {
     let deadline = Instant::now() + limit;
     let mut kernel = Connection::open(Family::Sockets, 0)?;
-    while Instant::now() < deadline && !established(&mut kernel, address)?.is_empty() {
+    while Instant::now() < deadline && !connections(&mut kernel, address, ESTABLISHED)?.is_empty() {
         std::thread::sleep(POLL);
     }
     Ok(())
@@ -37,8 +39,9 @@ pub(super) fn wait_for_end(address: IpAddr, limit: Duration) -> Result<(), Errno
 pub(super) fn reset(address: IpAddr) -> Result<(), Errno> {
     let deadline = Instant::now() + LIMIT;
     let mut kernel = Connection::open(Family::Sockets, 0)?;
-    for (family, id) in established(&mut kernel, address)?.iter().take_while(|_| Instant::now() < deadline) {
-        match kernel.request(request(SOCK_DESTROY, *family, id)) {
+    let open = connections(&mut kernel, address, ESTABLISHED | FIN_WAIT1)?;
+    for (family, id) in open.iter().take_while(|_| Instant::now() < deadline) {
+        match kernel.request(request(SOCK_DESTROY, *family, 0, id)) {
             // ENOENT means that the connection has ended meanwhile.
             Ok(()) | Err(Errno::ENOENT) => {}
             Err(errno) => return Err(errno),
@@ -47,12 +50,12 @@ pub(super) fn reset(address: IpAddr) -> Result<(), Errno> {
     Ok(())
 }
 
-/// The established connections whose local address is `address`, each with its socket's family.
-fn established(kernel: &mut Connection, address: IpAddr) -> Result<Vec<(i32, SocketId)>, Errno> {
+/// The connections in these `states` whose local address is `address`, each with its socket's family.
+fn connections(kernel: &mut Connection, address: IpAddr, states: u32) -> Result<Vec<(i32, SocketId)>, Errno> {
     let mut found = Vec::new();
     // For an IPv4 address, search IPv6 sockets too: they also accept IPv4 clients.
     for family in [AF_INET, AF_INET6].into_iter().skip(usize::from(address.is_ipv6())) {
-        let dumped = kernel.dump(request(SOCK_DIAG_BY_FAMILY, family, &[0; 48]), |message| {
+        let dumped = kernel.dump(request(SOCK_DIAG_BY_FAMILY, family, states, &[0; 48]), |message| {
             let id = message.payload.get(4..).and_then(<[u8]>::first_chunk);
             found.extend(id.filter(|id| local_address(family, id) == Some(address)).map(|id| (family, *id)));
         });
@@ -64,8 +67,8 @@ fn established(kernel: &mut Connection, address: IpAddr) -> Result<Vec<(i32, Soc
     Ok(found)
 }
 
-fn request(kind: u16, family: i32, id: &SocketId) -> Builder {
-    let fixed = [&[family as u8, IPPROTO_TCP as u8, 0, 0][..], &ESTABLISHED.to_ne_bytes(), id].concat();
+fn request(kind: u16, family: i32, states: u32, id: &SocketId) -> Builder {
+    let fixed = [&[family as u8, IPPROTO_TCP as u8, 0, 0][..], &states.to_ne_bytes(), id].concat();
     Builder::one(kind, 0, &fixed, |_| ())
 }
 
