@@ -8,7 +8,13 @@ use redoubt_admin::Result;
 
 /// Reads an age, Unix seconds after `@`, or a time with or without a date and a zone, as Unix time in ms.
 pub fn parse(text: &str) -> Result<u64> {
-    before(text.trim(), &ZonedDateTime::now()).map(|ms| ms.max(0) as u64).ok_or_else(|| {
+    let text = text.trim();
+    // Without its zone a time would count as UTC, and might lie after the mistake that a restore is to undo.
+    let is_local = age(text).is_none() && !text.starts_with('@') && without_zone(text).is_none();
+    if is_local && std::env::var_os("TZ").is_some() && TimeZone::try_system().is_err() {
+        return Err("the variable TZ names no zone that this machine knows: correct it, or add an offset such as +01:00".into());
+    }
+    before(text, &ZonedDateTime::now()).map(|ms| ms.max(0) as u64).ok_or_else(|| {
         "write an age (90s, 30m, 2h, 7d), Unix time (@1766077200), or a time that exists here (03:00, 2026-12-24, \"2026-12-24 03:00\"), with UTC or +01:00 for another zone".into()
     })
 }
@@ -41,9 +47,11 @@ fn without_zone(text: &str) -> Option<(&str, TimeZone)> {
     let offset = match zone.trim().to_ascii_uppercase().as_str() {
         "Z" | "UTC" | "GMT" => "+0000".into(),
         hours if hours.len() == 3 => format!("{hours}00"),
-        offset => offset.replacen(':', "", 1),
+        offset if offset.find(':') == Some(3) => offset.replace(':', ""),
+        offset => offset.into(),
     };
-    Some((time, strtime::parse("%z", offset).ok()?.offset()?.to_time_zone()))
+    let offset = strtime::parse("%z", &offset).ok().filter(|_| offset.len() == 5)?.offset()?;
+    (offset.seconds().abs() < 24 * 3600).then(|| (time, offset.to_time_zone()))
 }
 
 fn before(text: &str, now: &ZonedDateTime) -> Option<i64> {
@@ -125,6 +133,8 @@ mod tests {
             "99999999999d",
             "ü",
             "03:00 CET",
+            "03:00 +2500",
+            "03:00 +0:100",
             "3:00 pm",
             "1 month",
         ] {

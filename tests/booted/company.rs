@@ -99,11 +99,8 @@ async fn the_virtual_ip_goes(site: &mut Site) {
     assert!(!users.contains("agent") && !users.contains("vip"), "{users}");
     site.terminals[2].run("systemctl restart redoubt-sentinel").await;
     assert_eq!(site.machines[2].show("redoubt-vip-agent", "ActiveState"), "inactive");
-    let said = site.desk(&format!("echo wrong >redoubt-hosts/application/password; {DEPLOY}")).await;
-    assert!(
-        said.contains("The hosts match") && said.lines().last().unwrap().contains("cannot connect"),
-        "{said}"
-    );
+    site.refuses(&format!("echo wrong >redoubt-hosts/application/password; {DEPLOY}"), "cannot connect")
+        .await;
 }
 
 booted!(

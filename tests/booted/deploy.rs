@@ -355,6 +355,11 @@ async fn upgrade(mode: &'static str) {
         life.site.terminals[2].run("redoubtctl user list | grep reports").await;
         life.site.desk(&format!("{DEPLOY}{packages} | grep 'hosts match'")).await;
     }
+    // The last release refuses this line, which it would meet before the folder's new files arrive.
+    life.site.desk(&format!("{}; {DEPLOY}", append("replica-serve-stale-data auto"))).await;
+    let back = format!("sed -i /replica-serve-stale-data/d redoubt-hosts/*/node-*.conf; {DEPLOY}/old");
+    life.site.refuses(&back, "replica-serve-stale-data auto").await;
+    life.site.desk(DEPLOY).await;
     // A member whose state was exported has a classic file, which the next run takes over.
     let export = "systemctl stop redoubt-node@6379
         redoubt-node --export-state /etc/redoubt/node-6379.conf --dir /var/lib/redoubt/node-6379

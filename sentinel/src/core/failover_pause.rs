@@ -21,7 +21,7 @@ impl Core {
         self.masters[m].cfg.failover_paused_until_secs != 0
     }
 
-    /// Ends a pause whose time is over. Its line leaves the file, since older versions refuse it.
+    /// Ends a pause whose time is over. Its line leaves the file, since redis-sentinel refuses it.
     pub(super) fn end_failover_pause(&mut self, m: usize, now: Ms, due: &mut Due) {
         let until_ms = Ms::from(self.masters[m].cfg.failover_paused_until_secs) * 1000;
         let left_ms = until_ms.saturating_sub(now.wrapping_add(self.unix_ahead_ms));

@@ -55,6 +55,7 @@ async fn chosen_keys_come_back_and_a_restore_can_be_undone() {
         .ends(1, &["it begins at", "No earlier moment", "Nothing was changed"]);
     let mut twice = vault.command("restore --yes --to 2025-10-26T02:30");
     crate::run(twice.env("TZ", "CET-1CEST,M3.5.0,M10.5.0/3")).await.ends(1, &["02:30:00.000+02:00"]);
+    crate::run(twice.env("TZ", "Europe/Berln")).await.ends(2, &["TZ names no zone"]);
     vault.ctl("archive log --match cart").await.ends(0, &["(a restore deletes", " --touched\n"]);
     vault.ctl("archive verify").await.ends(0, &[]);
     vault.hides(&[SECRET, "plain-value"]);

@@ -78,7 +78,7 @@ async fn the_port_opens_moves_and_closes_while_node_and_sentinel_run() {
         let rewrite = if name == "node" { "CONFIG REWRITE" } else { "SENTINEL FLUSHCONFIG" };
         say(&server, rewrite).await;
         let file = std::fs::read_to_string(server.dir().join("server.conf")).unwrap();
-        assert!(!file.lines().any(|line| line.starts_with("http-")), "an older version would refuse {file}");
+        assert!(!file.lines().any(|line| line.starts_with("http-")), "Redis would refuse {file}");
 
         say(&server, &format!("{config} SET {}", http_port(&first))).await;
         answers(&first, "/ready", 200, "OK").await;

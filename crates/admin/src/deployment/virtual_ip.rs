@@ -1,8 +1,8 @@
 //! Which host has a virtual IP, and which hosts could serve clients there. No I/O.
 //!
 //! A connection to the address proves little by itself. On the master's host it succeeds without a cable, and on a machine
-//! outside of the clients' network it always fails. So the agents' reports to the Sentinels count too. An older agent
-//! makes none, and is known only as a client of the Sentinels.
+//! outside of the clients' network it always fails. So the agents' reports to the Sentinels count too. redis-sentinel
+//! takes none, so there an agent is known only as its client.
 
 use std::collections::BTreeSet;
 use std::fmt;

@@ -172,7 +172,7 @@ impl Installer<'_> {
         }
         if scenario.has_virtual_address(*mode) {
             line += &format!(" --vip {}/24", self.hosts.virtual_address().ip());
-            // The cards of a second network have another name on each host. Older agents need a name.
+            // The cards of a second network have another name on each host.
             if !self.hosts.have_two_networks {
                 line += &format!(" --interface {INTERFACE}");
             }

@@ -6,6 +6,7 @@ mod command;
 pub mod drain;
 pub mod handover;
 pub mod pause;
+pub mod releases;
 pub mod restart;
 pub mod settings;
 pub mod switch_site;

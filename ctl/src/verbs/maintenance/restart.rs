@@ -48,6 +48,7 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
     }
     let surveyed_at = unix_ms() / 1000;
     let deployment = ctl.with_logins(until_whole(ctl, &[], |_| None)?)?;
+    super::releases::demand_recent(&deployment)?;
     let commands = commands(&deployment, &args.command)?;
     let mut due = in_order(&deployment);
     due.retain(|member| args.since.is_none_or(|since| !has_started_since(member, since, surveyed_at)));

@@ -8,6 +8,7 @@ use std::process::{Command, Stdio};
 
 use redoubt_admin::deployment::{Deployment, Sentinel};
 use redoubt_admin::{Result, error};
+use redoubt_wire::input::decoded;
 
 use crate::folder::files::AGENT;
 use crate::folder::settings::Settings;
@@ -27,7 +28,7 @@ impl NewList {
         deployment.virtual_ips.first()?;
         let file = std::env::var_os("REDOUBT_VIP_CONFIG").map_or(USUAL_FILE.into(), PathBuf::from);
         let file = file.canonicalize().ok()?;
-        let text = String::from_utf8(redoubt_wire::input::read(&file).ok()?).ok()?;
+        let text = String::from_utf8(decoded(&redoubt_wire::input::read(&file).ok()?).into_owned()).ok()?;
         let names =
             |entry: &str, sentinel: &Sentinel| entry.parse().is_ok_and(|it| sentinel.member.is_at(&it));
         let is_gone = |entry: &str| gone.iter().any(|sentinel| names(entry, sentinel));

@@ -147,6 +147,10 @@
 {{- end }}
 {{- end }}
 
+{{- if dig "metadata" "labels" "helm.sh/chart" "" $first | regexMatch "-0[.][1-4][.][0-9]+$" }}
+{{- fail "The running members are of a release before 0.5. Upgrade to the chart 0.5 first." }}
+{{- end }}
+
 {{- define "redoubt.size" -}}
 {{ if eq .Values.mode "cluster" }}shards={{ include "redoubt.shards" . }},{{ end }}replicas={{ .Values.replicas }}
 {{- end }}

@@ -9,7 +9,10 @@ const OF_REDIS: &str = "deny-scripts-reconfig resolve-hostnames announce-hostnam
     client-reconfig-script auth-pass auth-user master-reboot-down-after-period rename-command myid current-epoch monitor \
     config-epoch leader-epoch known-replica known-sentinel";
 
-/// Redoubt's own options, each with its meaning.
+/// The number of our own options that the last release knows.
+const RELEASED: usize = 14;
+
+/// Redoubt's own options, each with its meaning. A new one goes to the end.
 #[rustfmt::skip]
 const OWN: &[[&str; 2]] = &[
     ["down-on-refused", "The master counts as down once its host has [refused connections](in-sync.md#a-crash-is-noticed-sooner) for that long."],
@@ -38,4 +41,12 @@ fn the_manual_lists_each_option_that_redis_lacks() {
         format!("| `{name} {}` | {meaning} |", row(name).expect(name).form.replace('|', "\\|"))
     };
     check_table("docs/configuration.md", "| `sentinel …` | meaning |", OWN.iter().map(line));
+}
+
+#[test]
+fn the_way_back_names_each_option_that_the_last_release_lacks() {
+    let page = include_str!("../../../../docs/upgrades.md");
+    for [name, _] in &OWN[RELEASED..] {
+        assert!(page.contains(&format!("`sentinel {name}`")), "{name}");
+    }
 }

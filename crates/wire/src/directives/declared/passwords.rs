@@ -77,7 +77,7 @@ fn read(name: &Path, named_in: &Path) -> Result<Vec<u8>, String> {
         }
         // An empty password would let everybody in.
         Ok(_) if line.is_empty() => "it is empty. Write the password into it".into(),
-        Ok(_) if line.contains(['\n', '\r', '\0']) || std::str::from_utf8(&bytes).is_err() => {
+        Ok(_) if line.contains(['\n', '\r', '\0', char::REPLACEMENT_CHARACTER]) => {
             "it is not one line of UTF-8 text. Leave only the password in it".into()
         }
         Ok(_) => return Ok(line.into()),

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use redoubt_admin::deployment::{Deployment, Member};
+use redoubt_admin::deployment::Deployment;
 use redoubt_admin::terminal::joined;
 use redoubt_wire::directives::memory;
 
@@ -14,21 +14,10 @@ use crate::folder::files::{self, CTL, Files, TRUSTED};
 use crate::folder::key::Key;
 use crate::folder::{Folder, includes, virtual_ip};
 use crate::table::size;
+use crate::verbs::maintenance::releases::{UPGRADE_FIRST, is_too_old};
 
 /// `status` objects to clocks that are further apart.
 const MOST_SKEW_SECS: u64 = 10;
-const UPGRADE_FIRST: &str = "Upgrade to 0.5 first, with the redoubtctl and the packages of 0.5.";
-
-/// Whether a version is of a release before 0.5, which cannot run beside this one.
-fn is_too_old(version: &str) -> bool {
-    ["0.1.", "0.2.", "0.3.", "0.4."].iter().any(|release| version.starts_with(release))
-}
-
-/// Objects to a member that still runs such a release, whatever its host has installed.
-pub fn old_member(member: &Member) -> Option<String> {
-    is_too_old(&member.info.redoubt_version)
-        .then(|| format!("{member} runs {}. {UPGRADE_FIRST}", member.version()))
-}
 
 /// Whether a host's files are of the folder's deployment. They have to share its first revision, or else a secret or an
 /// authority if there are any. Two deployments may have the same company's authority, so the files also have to name

@@ -117,7 +117,9 @@ impl Facts {
                 "link" => facts.links.push(value.into()),
                 // The installation leaves these empty.
                 "file" if more.is_empty() && [CTL, files::AGENT, files::ARCHIVE].contains(&value) => {}
-                "file" if files::is_managed(value) => drop(facts.files.insert(value.into(), more.into())),
+                "file" if files::is_managed(value) => {
+                    facts.files.insert(value.into(), redoubt_wire::input::text_of(more.as_bytes()));
+                }
                 "clock" => {
                     return Some(Facts {
                         clock_ahead_secs: value.parse::<i64>().ok()?.checked_sub(now_secs)?,

@@ -58,6 +58,7 @@ use crate::folder::blueprint::Host;
 use crate::folder::files::{self, CTL, Files, TRUSTED};
 use crate::folder::seen::Seen;
 use crate::folder::{self, Folder, SshFlag, USUAL_FOLDER};
+use crate::verbs::maintenance::releases;
 use crate::verbs::maintenance::settings::dangers;
 use crate::verbs::monitoring::status;
 
@@ -354,7 +355,7 @@ impl Run<'_> {
             deployment.members().find(|member| member.refuses_login() && site.place_of(member).is_some());
         let refusing = refusing.filter(|_| site.locked_machine(&deployment).is_none());
         refuse(refusing.map(|member| format!("{member} refuses the login. {fix}")))?;
-        refuse(deployment.members().filter_map(checks::old_member))?;
+        releases::demand_recent(&deployment)?;
         self.ctl.stay_alone("deploy").map(|()| Some(deployment))
     }
 

@@ -18,6 +18,14 @@ impl Site {
     fn rehearsal(&self, machine: &Machine, state: &State) -> Result<Calls> {
         let mut calls = Calls::with_packages(self.packages_for(machine)?);
         calls.add("enter_copy", &[]);
+        // A running member restarts with the new programs before it gets its new files.
+        if self.lacks_packages(machine) && !self.differing(machine).is_empty() {
+            let units = self.units(&machine.host);
+            units
+                .iter()
+                .filter(|unit| state.active.contains(&unit.name))
+                .for_each(|unit| state.check(unit, &mut calls));
+        }
         self.differing(machine).into_iter().for_each(|name| calls.place(name, &self.wanted(machine)[name]));
         for unit in self.units(&machine.host) {
             if unit.port.is_some() && !state.active.contains(&unit.name) {

@@ -87,7 +87,7 @@ impl Former {
             set(link, LAG, UNREACHABLE)?;
         }
         set(link, REPLICAS, UNREACHABLE)?;
-        self.unsaved = match is_redoubt(link) {
+        self.unsaved = match is_redoubt(link)? {
             true => link.call("CONFIG REWRITE").err().map(|why| why.to_string()),
             false => Some(
                 "Its file is left as it is, since CONFIG REWRITE can break the file of such a server.".into(),
@@ -105,7 +105,7 @@ impl Former {
         let mut changed =
             settings.into_iter().filter(|(_, now, before)| *now == UNREACHABLE && now != before);
         changed.try_for_each(|(name, _, before)| set(&link, name, before))?;
-        if !is_redoubt(&link) {
+        if !is_redoubt(&link)? {
             return Ok(());
         }
         // A node without a file, or a user without this right, has not saved the refusal either.
@@ -119,8 +119,8 @@ impl Former {
     }
 }
 
-fn is_redoubt(link: &Link) -> bool {
-    link.info("INFO server").is_ok_and(|info| !info.redoubt_version.is_empty())
+fn is_redoubt(link: &Link) -> Result<bool> {
+    Ok(!link.info("INFO server")?.redoubt_version.is_empty())
 }
 
 fn set(link: &Link, name: &str, value: u64) -> Result {
