@@ -270,7 +270,13 @@ impl Session {
     /// connection is reset, so the client stays owed for a while.
     #[inline]
     pub fn note_empty_output(&mut self, now_ms: i64) {
-        self.is_owed &= now_ms - self.removed_at_ms < OWED_MS;
+        self.is_owed = self.has_just_removed(now_ms);
+    }
+
+    /// Whether the client is owed even if its socket has taken all replies.
+    #[inline]
+    pub fn has_just_removed(&self, now_ms: i64) -> bool {
+        self.is_owed && now_ms - self.removed_at_ms < OWED_MS
     }
 
     /// Notes that the driver's work for the last command has lacked room. `is_in_pipeline` if more input has arrived.

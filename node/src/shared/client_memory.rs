@@ -68,7 +68,9 @@ impl Core {
     }
 
     fn is_owed(&self, id: ClientId) -> bool {
-        self.outboxes.get(&id).is_some_and(|outbox| outbox.is_owed())
+        let session = self.engine.clients.sessions.get(id);
+        session.is_some_and(|session| session.has_just_removed(self.engine.running.now_ms))
+            || self.outboxes.get(&id).is_some_and(|outbox| outbox.is_owed())
     }
 
     /// Exempts a reply buffer of `bytes` from `maxmemory`, in place of the `earlier` exemption. The socket may take all of
