@@ -206,11 +206,6 @@ fn a_sentinel_that_tells_a_replica_to_follow_despite_its_hold_is_found() {
 }
 
 #[test]
-fn a_successor_that_takes_the_short_lease_for_granted_is_found() {
-    assert_eq!(found_in(Scenario::SickHosts, 0, Flaw::Node(Mistake::AssumesShortLease)), Rule::Fresh);
-}
-
-#[test]
 fn a_wait_that_is_too_brief_in_the_second_of_two_failovers_is_found() {
     assert_eq!(found_in(Scenario::SickHosts, 90, Flaw::Node(Mistake::HidesItsWait)), Rule::Fresh);
 }

@@ -111,6 +111,27 @@ fn a_new_master_waits_until_the_old_ones_proof_has_run_out() {
 }
 
 #[test]
+fn a_successor_that_has_restarted_since_it_heard_the_lease_waits_for_the_longest() {
+    tell(pair(), &[(Flaw::Node(Mistake::AssumesShortLease), Rule::Fresh)], |w| {
+        lengthen_lease(w);
+        w.promise.only_reads = vec![A];
+        cut(w, w.host_of_node(A), &[0, 1, 2]);
+        (0..3).for_each(|s| drop(say(w, s, "SET m0 quorum 4")));
+        w.run(1200 * MS);
+        let offset = w.offset(B);
+        until(w, |w| w.offset(B) > offset);
+        // Node A stands still, so that no further heartbeat holds its reads back.
+        w.run(10 * MS);
+        w.stop_node(A);
+        restart(w, B, Disk::Whole);
+        (0..3).for_each(|s| drop(say(w, s, "SET m0 quorum 2")));
+        takes_over(w, B);
+        w.continue_node(A);
+        w.execute(A, false);
+    });
+}
+
+#[test]
 fn a_firewall_that_rejects_the_sentinels_does_not_shorten_the_new_masters_wait() {
     let flaws = [(Flaw::Sentinel(SentinelMistake::TrustsRefusals), Rule::Fresh)];
     tell(Plan { down_on_refused_ms: 20, ..pair() }, &flaws, |w| {

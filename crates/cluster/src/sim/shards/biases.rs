@@ -35,6 +35,11 @@ fn has_two_members(plan: &Plan, sets: Sets) -> bool {
     !sets.toggles && plan.replicas >= 2 && sets.settings.target == 2 && sets.settings.min == 0
 }
 
+/// Other reads wait for the first heartbeat that the set does not acknowledge, however long the lease is.
+fn reads_on_long_leases(sets: Sets) -> bool {
+    sets.slow_links > 0.0 && sets.has_plain_reads
+}
+
 fn has_shards(plan: &Plan, sets: Sets) -> bool {
     !sets.toggles && plan.masters > 1
 }
@@ -62,12 +67,15 @@ pub(super) const SETS_GIVEN_UP: Option<Bias> = bias(
     |plan, sets| plan.masters > 2 && has_spares(plan, sets) && sets.slow_links == 0.0,
     |world, _| world.give_set_up(),
 );
-pub(super) const LONG_LEASES: Option<Bias> = bias(|_, sets| sets.slow_links > 0.0, World::fail_over_twice);
-pub(super) const QUICK_FAILOVERS: Option<Bias> =
-    bias(|plan, sets| sets.slow_links > 0.0 && has_two_members(plan, sets), World::fail_over_twice);
+pub(super) const LONG_LEASES: Option<Bias> =
+    bias(|_, sets| reads_on_long_leases(sets), World::fail_over_twice);
 pub(super) const RESTARTED_SUCCESSORS: Option<Bias> = bias(
-    |plan, sets| any(plan, sets) && sets.slow_links > 0.0 && sets.with_file == 1.0,
+    |plan, sets| any(plan, sets) && reads_on_long_leases(sets) && sets.with_file == 1.0,
     World::restart_successor,
+);
+pub(super) const FORGETFUL_SUCCESSORS: Option<Bias> = bias(
+    |plan, sets| any(plan, sets) && reads_on_long_leases(sets) && sets.with_file == 1.0,
+    World::restart_before_failover,
 );
 pub(super) const CALM_IN_ONE_SHARD: Option<Bias> =
     bias(|plan, sets| any(plan, sets) && plan.masters == 1, |_, _| {});
@@ -138,6 +146,19 @@ impl World {
         self.tell_engine(host, 0, super::Event::Force);
         let delay = self.rng.random_range(20..self.plan.node_timeout_ms / 4);
         self.tell_engine(host, delay, super::Event::Restart);
+    }
+
+    /// Cuts a master off, and lets a replica take over that has restarted since it heard of the master's lease.
+    fn restart_before_failover(&mut self, host: usize) {
+        let Some(master) = self.master_of(host).filter(|master| *master != host) else { return };
+        let long = 2 * self.plan.node_timeout_ms;
+        self.shards.stores[master].reads_until = self.now + long;
+        self.net.routes.partition([master]);
+        self.schedule(long, Fault::Heal);
+        self.kill(host, true);
+        self.start(host);
+        let delay = self.rng.random_range(20..self.plan.node_timeout_ms / 4);
+        self.tell_engine(host, delay, super::Event::Force);
     }
 
     /// Kills the members of a host's set, and leaves the spares.

@@ -346,6 +346,8 @@ impl World {
         self.schedule(long, Fault::Heal);
         let mut delay = 0;
         for replica in self.shard_hosts(host).into_iter().filter(|other| *other != master) {
+            // The master's lease stays long, and the failovers are quick.
+            self.shards.stores[replica].uplink.lag_ms = 0;
             self.tell_engine(replica, delay, Event::Force);
             delay += self.rng.random_range(20..self.plan.node_timeout_ms / 3);
         }

@@ -166,7 +166,7 @@ impl Plan {
                 recovers: !toggles && rng.random_bool(0.7),
                 syncs_alone: seed % 2 == 1,
                 has_plain_reads: seed.is_multiple_of(4),
-                slow_links: [0.0, 0.0, 0.5][rng.random_range(0..3)],
+                slow_links: [0.0, 0.0, 0.9][rng.random_range(0..3)],
                 reckless: 0.1,
                 bias: None,
                 mistake: None,

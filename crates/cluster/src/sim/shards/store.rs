@@ -193,7 +193,7 @@ impl World {
         store.member.set_data_epoch(store.dataset.beat.terms.epoch);
         store.member.set_zone(&self.plan.zone(host), 1);
         if is_far {
-            store.uplink.lag_ms = self.plan.node_timeout_ms / 16;
+            store.uplink.lag_ms = self.plan.node_timeout_ms / 10;
         }
         if let Some(mistake) = sets.mistake {
             store.member.plant(mistake);

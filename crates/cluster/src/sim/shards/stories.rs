@@ -98,6 +98,28 @@ fn a_master_behind_a_firewall_that_rejects_answers_no_stale_read() {
 }
 
 #[test]
+fn the_second_of_two_quick_failovers_waits_for_the_first_masters_lease() {
+    for mistake in [None, Some(redoubt_insync::Mistake::HidesItsWait)] {
+        let settings = Settings { target: 2, ..Settings::default() };
+        let sets = plan(1, 2).sets.map(|sets| Sets { settings, has_plain_reads: true, mistake, ..sets });
+        let mut world = World::with_whole_sets(1, Plan { sets, node_timeout_ms: 15_000, ..plan(1, 2) });
+        world.shards.stores.iter_mut().for_each(|store| store.uplink.lag_ms = 200);
+        world.run_until(world.now + 10_000, |_| false);
+        world.shards.stores.iter_mut().for_each(|store| store.uplink.lag_ms = 0);
+        world.shards.stores[0].reads_until = Ms::MAX;
+        world.net.routes.partition([0]);
+        for successor in [1, 2] {
+            assert!(world.order(successor, Command::Failover(Takeover::Forced)));
+            assert!(world.run_until(world.now + 500, |world| world.master_of(successor) == Some(successor)));
+            world.run_until(world.now + 100, |_| false);
+        }
+        world.run_until(world.now + 3000, |_| false);
+        let is_stale = world.checks.broken.as_ref().map(|what| what.contains("acknowledged write"));
+        assert_eq!(is_stale, mistake.map(|_| true), "{:?}", world.checks.broken);
+    }
+}
+
+#[test]
 fn a_handover_needs_no_wait_and_keeps_the_old_master_in_the_set() {
     let mut world = World::with_whole_sets(3, Plan { node_timeout_ms: 15_000, ..plan(1, 2) });
     world.run_until(world.now + 2000, |_| false);

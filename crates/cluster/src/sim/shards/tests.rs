@@ -20,7 +20,7 @@ use Planted::{Bus, Member};
 /// A mistake for each of the rules, and for each way in which a cluster could go around the record. Each has a part of
 /// the text of the rule that it breaks, the runs in which to look, and the seed to try first, which saves time as long as
 /// that seed still finds the mistake.
-const MISTAKES: [(&str, Planted, &str, Option<Bias>, u64); 45] = [
+const MISTAKES: [(&str, Planted, &str, Option<Bias>, u64); 44] = [
     ("rule 1", Member(OfMember::KeepsItsId), "acknowledged write", FULL_SYNCS, 56),
     ("rule 2", Bus(Mistake::ConfirmsOlderRecord), "below its promise", EVEN, 229),
     ("rule 2", Bus(Mistake::GrantBeforeDisk), "not on its disk", EVEN, 0),
@@ -31,8 +31,8 @@ const MISTAKES: [(&str, Planted, &str, Option<Bias>, u64); 45] = [
     ("rule 6", Member(OfMember::NewcomerCountsLate), "acknowledged write", LAGGING_NEWCOMERS, 8),
     ("rule 7", Member(OfMember::WishesTooEarly), "acknowledged write", LAGGING_NEWCOMERS, 14),
     ("rule 8", Member(OfMember::LeavesUntold), "acknowledged write", CUT_REPLICAS, 18),
-    ("rule 9", Member(OfMember::ReadsWithoutProof), "acknowledged write", LONG_LEASES, 168),
-    ("rule 9", Member(OfMember::AnswersAtOnce), "acknowledged write", LONG_LEASES, 23),
+    ("rule 9", Member(OfMember::ReadsWithoutProof), "acknowledged write", LONG_LEASES, 232),
+    ("rule 9", Member(OfMember::AnswersAtOnce), "acknowledged write", LONG_LEASES, 232),
     ("rule 10", Member(OfMember::ServesUntold), "acknowledged write", RESTARTS, 387),
     ("rule 10", Bus(Mistake::ElectsAsUsual), "without a record", LOST_SETS, 1179),
     ("claims on the bus", Bus(Mistake::ClaimsBeatRecord), "without a record", EVEN, 72),
@@ -48,13 +48,12 @@ const MISTAKES: [(&str, Planted, &str, Option<Bias>, u64); 45] = [
     ("a sick master", Bus(Mistake::SickMasterStays), "no service", CALM, 49),
     ("a sick replica", Bus(Mistake::ElectsSick), "although it is sick", CALM_WITH_TWO_MEMBERS, 725),
     ("a blocked port", Bus(Mistake::DropsSuccessor), "no service", CALM, 101),
-    ("a master that cannot drop", Bus(Mistake::StrandedMasterStays), "no service", CALM, 1648),
+    ("a master that cannot drop", Bus(Mistake::StrandedMasterStays), "no service", CALM, 2282),
     ("zones", Bus(Mistake::SeatsIgnoreZones), "in one zone", CALM_IN_ZONES, 148),
-    ("rule 9", Member(OfMember::AssumesShortLease), "acknowledged write", LONG_LEASES, 23),
-    ("rule 9", Member(OfMember::HidesItsWait), "acknowledged write", QUICK_FAILOVERS, 5672),
+    ("rule 9", Member(OfMember::AssumesShortLease), "acknowledged write", FORGETFUL_SUCCESSORS, 1192),
     ("a power cut", Bus(Mistake::RecoversWithoutAll), "without a member's file", POWER_CUTS, 360),
     ("a power cut", Bus(Mistake::RecoversWithAnyCopy), "recovers with less", POWER_CUTS, 55),
-    ("rule 9", Bus(Mistake::OutlastsAtOnce), "acknowledged write", RESTARTED_SUCCESSORS, 908),
+    ("rule 9", Bus(Mistake::OutlastsAtOnce), "acknowledged write", RESTARTED_SUCCESSORS, 968),
     ("a silent loss", Bus(Mistake::TrustsRestartedMaster), "acknowledged write", CALM, 148),
     ("a damaged file", Member(OfMember::TrustsDamagedFile), "acknowledged write", CALM, 536),
     ("a failed sync", Bus(Mistake::ForgetsFailedSync), "acknowledged write", CALM, 313),
