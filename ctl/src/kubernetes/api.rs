@@ -2,20 +2,22 @@
 
 use std::error::Error;
 use std::path::Path;
-use std::sync::Arc;
 use std::time::Duration;
 
 use redoubt_admin::{Result, error};
+use redoubt_net::tls::{Certificates, Purpose, Settings};
 use redoubt_wire::input;
 use serde_json::{Value, json};
 use ureq::Agent;
 use ureq::http::Request;
-use ureq::tls::{PemItem, RootCerts, TlsConfig, parse_pem};
+use ureq::unversioned::resolver::DefaultResolver;
 
 use super::layout::Release;
+use super::transport::Dialler;
 
 /// The folder in which the chart mounts the service account's token and the server's authority.
 const ACCOUNT: &str = "/run/kubernetes";
+const SERVER_NAME: &str = "kubernetes.default.svc";
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 pub struct Api {
@@ -112,18 +114,13 @@ impl Api {
     ) -> std::result::Result<(u16, Value), Box<dyn Error>> {
         // The kubelet renews both files.
         let token = input::read_text(&Path::new(ACCOUNT).join("token"))?;
-        let mut authorities = Vec::new();
-        for item in parse_pem(&input::read(&Path::new(ACCOUNT).join("ca.crt"))?) {
-            if let PemItem::Certificate(certificate) = item? {
-                authorities.push(certificate);
-            }
-        }
-        #[allow(deprecated, reason = "ring lacks post-quantum algorithms, but needs nothing installed")]
-        let tls = TlsConfig::builder()
-            .unversioned_rustls_crypto_provider(Arc::new(rustls::crypto::ring::default_provider()))
-            .root_certs(RootCerts::new_with_certs(&authorities));
+        let settings = Settings {
+            ca_cert_file: Some(Path::new(ACCOUNT).join("ca.crt")),
+            expected_peer_name: vec![SERVER_NAME.into()],
+            ..Settings::default()
+        };
+        let tls = Certificates::load(&settings, Purpose::Client).map_err(|error| error.why)?;
         let config = Agent::config_builder()
-            .tls_config(tls.build())
             .proxy(None)
             .max_redirects(0)
             .http_status_as_error(false)
@@ -137,7 +134,8 @@ impl Api {
             .header("Accept", "application/json")
             .header("Content-Type", kind)
             .body(body.map(|body| body.to_string()).unwrap_or_default())?;
-        let response = Agent::from(config.build()).run(request)?;
+        let dialler = Dialler { tls, timeout: TIMEOUT };
+        let response = Agent::with_parts(config.build(), dialler, DefaultResolver::default()).run(request)?;
         let status = response.status().as_u16();
         Ok((status, serde_json::from_slice(&input::read_from(response.into_body().into_reader())?)?))
     }

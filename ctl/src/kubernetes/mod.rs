@@ -16,6 +16,7 @@ mod rollback;
 mod rollout;
 mod room;
 mod shards;
+mod transport;
 mod volumes;
 mod zone;
 
