@@ -238,7 +238,7 @@ async fn the_least_rights_suffice_for_the_verbs() {
     for line in [
         "fix @0 --cluster-yes",
         "rebalance @0",
-        &format!("import @0 --cluster-from {}", source.addr()),
+        &format!("import @0 --cluster-from {} --cluster-yes", source.addr()),
         "backup @0 saved",
         "restore @0 saved --cluster-yes --cluster-replace",
     ] {

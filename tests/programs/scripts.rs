@@ -177,6 +177,8 @@ async fn a_full_synchronisation_waits_for_a_busy_function() {
     let [mut writer, mut runner, mut other] = [&master, &replica, &replica].map(Client::of);
     writer.ask(&["FUNCTION", "LOAD", &library("new")]);
     runner.ask(&["FUNCTION", "LOAD", &library("spin").replace("return 7", "while true do end")]);
+    // Without a key, the replica would answer LOADING.
+    runner.ask(&["SET", "k", "own"]);
     runner.ask(&["REPLICAOF", "127.0.0.1", &master.port().to_string()]);
     // INFO shows the replica before it has opened the snapshot's channel, which it cannot do while it is busy.
     let has_asked = async || master.log().contains("Delay next BGSAVE").then_some(()).ok_or("not yet");

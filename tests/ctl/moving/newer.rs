@@ -102,7 +102,8 @@ async fn with_peers_a_dry_run_lists_what_cannot_move_and_except_passes_over_it()
     ctl(restore).await.ends(0, &["Restored 1 keys"]);
 
     send(&target, "FLUSHALL").await;
-    move_to(&source, &target, "--dry-run --except x:*").await.ends(0, &["takes writes again after the hold"]);
+    move_to(&source, &target, "--dry-run --except x:*").await.ends(0, &["Copy 1 keys"]);
+    move_to(&source, &target, "--dry-run --match p*").await.ends(0, &["takes writes again after the hold"]);
     let moving = Moving::following(&source, &target, "--except x:*").await;
     send(&source, "ARSET x:a 1 again; VADD x:v VALUES 2 1 2 f; INCR plain").await;
     until_reply(from_ref(&target), "GET plain", "2").await;
@@ -147,7 +148,7 @@ async fn with_peers_a_dry_run_names_a_replicas_commands_and_the_scripts_that_sta
 
     // A replica that cannot be asked costs only a warning.
     replica.freeze().unwrap();
-    move_to(&source, &target, "--dry-run --db 0")
+    move_to(&source, &target, "--dry-run --match p*")
         .await
         .ends(0, &["does not answer, so", "takes writes again"]);
     replica.thaw().unwrap();

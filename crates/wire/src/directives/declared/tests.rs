@@ -82,13 +82,11 @@ fn a_password_file_has_one_line_that_no_error_shows() {
         assert_eq!(read(good.as_bytes(), lines).unwrap(), "requirepass \"hush hush\"");
     }
     assert_eq!(read(b"hush \n\n", lines).unwrap(), "requirepass \"hush \"");
+    assert_eq!(read(b"\xff\xfeh\0", lines).unwrap(), "requirepass h");
     let long = "hush".repeat(2000);
-    for (bad, why) in [
-        (&b"\n"[..], "empty"),
-        (b"hush\nhush", "one line"),
-        (b"\xff\xfeh\0", "UTF-8"),
-        (long.as_bytes(), "4096"),
-    ] {
+    for (bad, why) in
+        [(&b"\n"[..], "empty"), (b"hush\nhush", "one line"), (b"caf\xe9", "UTF-8"), (long.as_bytes(), "4096")]
+    {
         let error = read(bad, lines).unwrap_err();
         assert!(error.contains(why) && error.contains("line 1") && !error.contains("hush"), "{error}");
     }
