@@ -216,6 +216,8 @@ fn with_netns_and_redis_cli_other_hosts_cannot_change_a_sentinel_without_a_passw
             until redis-cli -p 26379 SENTINEL FLUSHCONFIG >/dev/null 2>&1; do kill -0 $! || exit 1; sleep 0.01; done
             # A call to 10.0.0.2 comes from 10.0.0.1, as if that were another host.
             redis-cli -h 10.0.0.2 -p 26379 PUBLISH __sentinel__:hello "10.0.0.1,1,a,50,m,10.0.0.9,1,50" >/dev/null
+            # A new master counts once it is on disk.
+            redis-cli -p 26379 SENTINEL FLUSHCONFIG >/dev/null
             redis-cli -h 10.0.0.2 -p 26379 SENTINEL GET-MASTER-ADDR-BY-NAME m | head -n 1
             redis-cli -h 10.0.0.2 -p 26379 SENTINEL INSYNC m HEAR report | head -n 1 | cut -d ' ' -f 1
             for host in 10.0.0.2 10.0.0.1; do
