@@ -6,7 +6,7 @@
 //! network namespace whose `eth0` is a veth pair's other end. All of it lives as long as somebody has it open, so
 //! that it is gone with the test's process, however that ends.
 //!
-//! Code of the test runs in a host with [`Host::run`], programs with [`Host::command`] or [`Host::enter`]. A cut
+//! Code of the test runs in a host with [`Host::run`], programs with [`Host::command`]. A cut
 //! ([`Net::partition`]) moves ports to bridges of their own: frames stop, but every host keeps its carrier, as when
 //! a switch upstream fails; [`Net::unplug`] takes the carrier too; [`Net::silence`] keeps just two hosts from
 //! reaching each other's own addresses.
