@@ -10,6 +10,7 @@ use redoubt_wire::log::Level;
 use super::introduction::Introduction;
 use super::lineage::ReplId;
 use super::link::{ReplicaLink, State};
+use super::mistakes::Mistake;
 use super::role::Replication;
 
 /// How long an answer on the cluster bus proves which node is at the master's address, in ms. It covers the longest
@@ -108,6 +109,9 @@ pub(super) struct Custody {
     pub(super) liveness: Liveness,
     standing: Standing,
     pub(super) hold: Option<Hold>,
+    /// The end of a hold that a change of role has interrupted. Until then `followed` stays, since an order that is older
+    /// than the hold may lead this node back to the master that forgot.
+    remembers_until_ms: Option<u64>,
 }
 
 impl Replication {
@@ -188,6 +192,20 @@ impl Replication {
         true
     }
 
+    /// REPLICAOF for the master that this replica follows already. A person ends a hold that way. A Sentinel's order does
+    /// not, since it may have been on its way since before the master forgot. Returns whether a hold has ended.
+    pub fn follow_again(&mut self, now_ms: u64, client: &str, is_sentinel: bool) -> bool {
+        let may_be_stale = is_sentinel && !self.planted.is(Mistake::ObeysStaleOrder);
+        if !may_be_stale && self.end_hold(now_ms, &format!("user request from '{client}'")) {
+            return true;
+        }
+        if self.feed.insync.is_on() {
+            // The master has just received its in-sync set, and its replies wait for this replica.
+            self.hurry(now_ms);
+        }
+        false
+    }
+
     fn master_name(&self) -> Option<String> {
         let config = self.link()?.config();
         let address = || format!("{}:{}", config.host.escape_debug(), config.port).to_ascii_lowercase();
@@ -198,7 +216,7 @@ impl Replication {
     pub(super) fn note_followed(&mut self) {
         let run = self.introduction().and_then(|master| master.run);
         self.custody.followed = self.master_name().map(|name| Followed { name, run });
-        (self.custody.hold, self.custody.successor) = (None, None);
+        (self.custody.hold, self.custody.successor, self.custody.remembers_until_ms) = (None, None, None);
     }
 
     /// Remembers when the master was last heard from, before the link is replaced. In a cluster the new link may lead
@@ -210,13 +228,22 @@ impl Replication {
     /// Forgets the previous master and any hold after this node was given a role or a master, unless that only repeats
     /// the last assignment.
     pub(super) fn forget_other_master(&mut self) {
+        // A cluster names a master only with a newer epoch.
+        let may_return = self.custody.node.is_none() && !self.planted.is(Mistake::ObeysStaleOrder);
         if self.link().is_none() {
             self.custody.node = None;
             // Without a link the node was promoted, which counts as a decision about its role.
             self.feed.guard.note_decision();
         }
-        if !self.follows_as_before() {
-            (self.custody.followed, self.custody.heard_ms, self.custody.hold) = (None, None, None);
+        if self.follows_as_before() {
+            return;
+        }
+        if may_return {
+            self.custody.remembers_until_ms = self.hold_due_ms().or(self.custody.remembers_until_ms);
+        }
+        self.custody.hold = None;
+        if self.custody.remembers_until_ms.is_none() {
+            (self.custody.followed, self.custody.heard_ms) = (None, None);
         }
     }
 
@@ -232,6 +259,10 @@ impl Replication {
     }
 
     pub(super) fn expire_hold(&mut self, now_ms: u64) {
+        let has_lapsed = self.custody.remembers_until_ms.take_if(|until_ms| now_ms >= *until_ms).is_some();
+        if has_lapsed && !self.follows_as_before() {
+            (self.custody.followed, self.custody.heard_ms) = (None, None);
+        }
         if self.hold_due_ms().is_some_and(|until_ms| now_ms >= until_ms) {
             self.end_hold(now_ms, "nobody has promoted a replica in time (repl-hold-timeout)");
         }
@@ -245,9 +276,11 @@ impl Replication {
             Bond::HoldsBack
         } else if !could_take_over || self.feed.config.hold_timeout_ms == 0 {
             Bond::Loose
-        } else if self.follows_as_before() {
+        } else if self.follows_as_before() && !self.planted.is(Mistake::CopiesForgetful) {
             Bond::Heir
-        } else if self.custody.successor == self.master_name() {
+        } else if self.custody.successor == self.master_name()
+            && !self.planted.is(Mistake::CopiesEmptySuccessor)
+        {
             Bond::Predecessor
         } else {
             Bond::Loose
@@ -257,7 +290,7 @@ impl Replication {
     /// The tenure of a master that has introduced itself.
     pub(super) fn tenure_by_introduction(&self, now_ms: u64, master: &Introduction) -> Tenure {
         let (lineage, is_in_cluster) = (&self.feed.lineage, self.custody.node.is_some());
-        if is_in_cluster && master.node != self.custody.node {
+        if is_in_cluster && master.node != self.custody.node && !self.planted.is(Mistake::CopiesStranger) {
             return Tenure::Stranger;
         }
         if master.run.is_some() && self.followed().is_some_and(|followed| followed.run == master.run) {

@@ -11,15 +11,77 @@
 //! full synchronisation. With a serving site, a beat has `TIME <ms since 1970>` too: when its sender was last sure to be the master.
 
 use rand::Rng;
-use redoubt_insync::{CopyId, Facts, Link, Member, Receipt};
+use redoubt_insync::{Beat, CopyId, Facts, Link, Member, Receipt, Terms, Zone};
 use redoubt_wire::log::Level;
 use smallvec::SmallVec;
 
 use super::feed::{Feed, ReplicaId};
-use super::link::{Queued, ReplicaLink, State};
+use super::link::{Queued, ReplicaLink, State, command};
 use super::options::ReplicaOptions;
+use super::role::Replication;
+
+/// The values of the option `name` among the options of a REPLCONF.
+pub fn values<'a>(options: &'a [&'a [u8]], name: &'a str) -> impl Iterator<Item = &'a str> {
+    let pairs = options.as_chunks::<2>().0.iter();
+    let named = pairs.filter(|[option, _]| option.eq_ignore_ascii_case(name.as_bytes()));
+    named.filter_map(|[_, value]| std::str::from_utf8(value).ok())
+}
+
+/// The receipt among the options of a REPLCONF ACK, if the replica has sent one.
+pub fn receipt_in(options: &[&[u8]]) -> Option<Receipt> {
+    let receipt = values(options, "copy").find_map(Receipt::parse)?;
+    let zone = values(options, "zone").find_map(Zone::parse).unwrap_or_default();
+    Some(Receipt {
+        is_sick: values(options, "sick").any(|value| value == "1"),
+        zone,
+        site: values(options, "site").find_map(Zone::parse).unwrap_or(zone),
+        ..receipt
+    })
+}
+
+impl Replication {
+    /// The terms with which this node answers the options of a REPLCONF, if they ask for them.
+    pub fn terms_for(&self, options: &[&[u8]]) -> Option<Terms> {
+        let terms = self.feed.insync.terms();
+        let knows_terms = self.follows_terms() || terms.epoch > 0;
+        (knows_terms && values(options, "capa").any(|capa| capa == "insync")).then_some(terms)
+    }
+
+    /// Takes in the heartbeat among the options of a REPLCONF in the master's stream, if there is one.
+    pub fn hear_beat(&mut self, options: &[&[u8]]) {
+        let Some(terms) = values(options, "getack").find_map(Terms::parse) else { return };
+        if !self.follows_terms() {
+            return;
+        }
+        let number = |name| values(options, name).find_map(|value| value.parse().ok());
+        let (lease_ms, vouched) = (number("lease"), number("vouched").unwrap_or(0));
+        self.feed.insync.heard(Beat { terms, lease_ms, vouched });
+        if let Some(time_ms) = number("time") {
+            self.feed.insync.heard_time(time_ms);
+        }
+    }
+
+    /// Whether the heartbeats in the stream count for this node.
+    fn follows_terms(&self) -> bool {
+        self.link().is_none_or(|link| link.heeds_beats)
+    }
+}
 
 impl Feed {
+    /// Puts a heartbeat into the stream. `unix_ms` is the time of day.
+    pub fn append_beat(&mut self, now_ms: u64, Beat { terms, lease_ms, vouched }: Beat, unix_ms: u64) {
+        let mut words = vec!["REPLCONF".to_string(), "GETACK".into(), terms.to_string()];
+        let vouched = (vouched > 0).then_some(vouched);
+        for (name, value) in
+            [("LEASE", lease_ms), ("VOUCHED", vouched), ("TIME", self.insync.time_for_beat(unix_ms))]
+        {
+            if let Some(value) = value {
+                words.extend([name.into(), value.to_string()]);
+            }
+        }
+        self.append_bare(now_ms, &command(&Vec::from_iter(words.iter().map(String::as_bytes))));
+    }
+
     /// Generates a fresh copy id for the in-sync set.
     pub fn new_copy_id(&mut self) -> CopyId {
         CopyId(self.rng.next_u64())
@@ -73,11 +135,6 @@ impl Feed {
 }
 
 impl ReplicaLink {
-    /// Whether the in-sync heartbeats in the stream count for this replica.
-    pub fn heeds_beats(&self) -> bool {
-        self.heeds_beats
-    }
-
     /// Refuses to sync from a master that may know only an older in-sync record than we do. Returns whether the attempt
     /// ends for that reason.
     pub(super) fn refuses_master(&mut self, now_ms: u64, insync: &mut Member) -> bool {

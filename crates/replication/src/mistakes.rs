@@ -1,8 +1,8 @@
-//! Mistakes that the simulator must notice: each breaks one rule of the comparison of counts. Only tests can plant one.
+//! Mistakes that the simulators must notice: each breaks one rule of replication. Only tests can plant one.
 
 /// A rule that is deliberately broken.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Mistake {
+pub enum Mistake {
     /// Keys in the wrong database go unnoticed.
     ComparesOnlyTotals,
     /// The replica of a writable replica takes the keys that it has copied from there for a difference.
@@ -11,6 +11,16 @@ pub(crate) enum Mistake {
     CopiesForCounts,
     /// A replica with other counts loads a snapshot without setting its data aside.
     DropsOtherCounts,
+    /// A replica copies any node that answers at its master's address.
+    CopiesStranger,
+    /// A replica copies a master that has restarted without its data.
+    CopiesForgetful,
+    /// A master that was replaced copies its successor, although that has restarted empty.
+    CopiesEmptySuccessor,
+    /// A replica gives up its hold for a Sentinel's order, which may be older than the hold.
+    ObeysStaleOrder,
+    /// A new master vouches for its writes while a power cut could still take it back into the former epoch.
+    VouchesBeforeSync,
 }
 
 /// The planted mistake, if any.

@@ -20,6 +20,7 @@ use super::hold::Custody;
 use super::info::LinkState;
 use super::lineage::ReplId;
 use super::link::{Applied, LinkConfig, LinkEvent, LinkOutput, ReplicaLink};
+use super::mistakes::{Mistake, Planted};
 use super::payload::Framing;
 use super::unit::Unit;
 use crate::master_stream::{StreamCommand, StreamReader};
@@ -89,7 +90,7 @@ pub struct Replication {
     pub(super) load_is_incomplete: bool,
     pub(super) copying: Option<Copying>,
     pub(super) failover: Option<Failover>,
-    pub(super) planted: super::mistakes::Planted,
+    pub(super) planted: Planted,
     start: Start,
 }
 
@@ -157,6 +158,11 @@ impl Replication {
         }
         replication.settle();
         replication
+    }
+
+    /// Plants a deliberate mistake, right after the start.
+    pub fn plant(&mut self, mistake: Option<Mistake>) {
+        self.planted = Planted::new(mistake);
     }
 
     /// Restores a restarted replica's position from its RDB file (`repl-id`, `repl-offset`, `repl-stream-db`). To be

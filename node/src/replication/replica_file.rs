@@ -20,11 +20,12 @@ use redoubt_history::Event;
 use redoubt_replication::hold::Followed;
 use redoubt_replication::info::LinkState;
 use redoubt_replication::lineage::ReplId;
+use redoubt_replication::past::NOTE;
 use redoubt_wire::checksum;
 use redoubt_wire::damaged::{self, Found};
 use redoubt_wire::input::text_of;
 
-use super::side_file::{Consequences, Contents, NOTE, SideFile, lines};
+use super::side_file::{Consequences, Contents, SideFile, lines};
 
 const CONSEQUENCES: Consequences = Consequences {
     unwritten: "After a restart this replica will not know whom it followed, nor whether its data differ from the master's.",

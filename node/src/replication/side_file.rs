@@ -20,6 +20,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use redoubt_replication::past::NOTE;
 use redoubt_replication::retry::pause_ms;
 use redoubt_wire::input;
 use redoubt_wire::replace::replace;
@@ -28,9 +29,6 @@ use tokio::sync::Notify;
 
 use crate::persistence::reread::{Pass, SmallFiles};
 use crate::persistence::sync_beside;
-
-/// The first word of a line that older versions skip as a comment.
-pub(super) const NOTE: &str = "#=";
 
 /// The words of each line of a side file, without the comment that may end it.
 pub(super) fn lines(text: &str) -> impl Iterator<Item = Vec<&str>> {

@@ -6,11 +6,11 @@
 //! With `REPLCONF NOTE`, `redoubtctl` tells a node of a backup or a switchover. INFO shows those notes as
 //! `backup_last_time`, `backup_max_age`, `set_raised` and `vip_moved`.
 
-use redoubt_insync::{Beat, Receipt, Terms, Zone};
 use redoubt_replication::failover::FailoverRequest;
 use redoubt_replication::feed::SyncRequest;
 use redoubt_replication::info;
 use redoubt_replication::info::FailoverState;
+use redoubt_replication::insync::{receipt_in, values};
 use redoubt_replication::options::Replconf;
 use redoubt_wire::log::Level;
 use redoubt_wire::resp::reply::Reply;
@@ -75,14 +75,10 @@ fn replicaof(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     let same = matches!(cx.replication_role(), Role::Replica { host: h, port: p, .. }
         if h.eq_ignore_ascii_case(&host) && *p == port);
     if same {
-        let now_ms = cx.monotonic_ms();
-        if cx.replication_mut().end_hold(now_ms, &format!("user request from '{client}'")) {
+        let (now_ms, is_sentinel) = (cx.monotonic_ms(), cx.session.is_sentinel());
+        if cx.replication_mut().follow_again(now_ms, &client, is_sentinel) {
             reply.ok();
             return Ok(());
-        }
-        if cx.replication().feed.insync.is_on() {
-            // Hurry the link: the master has just received its in-sync set, and its replies wait for this replica.
-            cx.replication_mut().hurry(now_ms);
         }
         let text = "REPLICAOF would result into synchronization with the master we are already connected with. No operation performed.";
         cx.replication_mut().feed.log(Level::Notice, text.into());
@@ -215,17 +211,14 @@ fn replconf(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
         reply.ok();
         return Ok(());
     }
-    let values = |name| {
-        let pairs = args[1..].as_chunks::<2>().0.iter().filter(move |pair| is(pair[0], name));
-        pairs.filter_map(|pair| std::str::from_utf8(pair[1]).ok())
-    };
+    let options = &args[1..];
+    let values = |name| values(options, name);
     if let Some(theirs) = values("watchers").find_map(|count| count.parse().ok()) {
         return cx.check_watchers(theirs).map(|()| reply.ok());
     }
     if let Some(digest) = values("users").next() {
         return cx.check_users(digest).map(|()| reply.ok());
     }
-    let follows_terms = cx.replication().link().is_none_or(|link| link.heeds_beats());
     if cx.session.class == Class::Master {
         cx.take_records(args);
         cx.compare_key_counts(args);
@@ -233,20 +226,13 @@ fn replconf(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
             cx.replication_mut().report_fsyncs();
             cx.hurry_fsync();
         }
-        if let Some(terms) = values("getack").find_map(Terms::parse).filter(|_| follows_terms) {
-            let lease_ms = values("lease").find_map(|ms| ms.parse().ok());
-            let vouched = values("vouched").find_map(|offset| offset.parse().ok()).unwrap_or(0);
-            let insync = &mut cx.replication_mut().feed.insync;
-            insync.heard(Beat { terms, lease_ms, vouched });
-            values("time").filter_map(|ms| ms.parse().ok()).for_each(|ms| insync.heard_time(ms));
-        }
+        cx.replication_mut().hear_beat(options);
     }
-    let terms = cx.replication().feed.insync.terms();
-    match cx.session.replica_options.replconf(&args[1..]) {
-        Replconf::Ok if (follows_terms || terms.epoch > 0) && values("capa").any(|capa| capa == "insync") => {
-            reply.simple(&format!("OK {terms}"))
-        }
-        Replconf::Ok => reply.ok(),
+    match cx.session.replica_options.replconf(options) {
+        Replconf::Ok => match cx.replication().terms_for(options) {
+            Some(terms) => reply.simple(&format!("OK {terms}")),
+            None => reply.ok(),
+        },
         Replconf::Introduce if cx.loading() == Loading::Exclusive => return Err(LOADING),
         Replconf::Introduce => {
             let node = cx.member().ok().map(|member| member.visit(|cluster, _| cluster.id().to_string()));
@@ -265,15 +251,8 @@ fn replconf(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
         Replconf::Ack { offset, fsynced } => {
             let now_ms = cx.monotonic_ms();
             let Some(replica) = cx.session.replica else { return Ok(()) };
-            let zone = values("zone").find_map(Zone::parse).unwrap_or_default();
-            let receipt = values("copy").find_map(Receipt::parse).map(|receipt| Receipt {
-                is_sick: values("sick").any(|value| value == "1"),
-                zone,
-                site: values("site").find_map(Zone::parse).unwrap_or(zone),
-                ..receipt
-            });
             let shares_host = ip_of(&cx.session.addr) == ip_of(&cx.session.laddr);
-            cx.replication_mut().feed.handle_receipt(replica, receipt, shares_host);
+            cx.replication_mut().feed.handle_receipt(replica, receipt_in(options), shares_host);
             cx.replication_mut().feed.handle_difference(replica, values("differs").any(|value| value == "1"));
             if cx.replication_mut().feed.handle_ack(now_ms, replica, offset, fsynced) {
                 cx.output(Output::Acknowledged);

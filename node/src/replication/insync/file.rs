@@ -2,7 +2,7 @@
 //!
 //! The terms make a restarted master wait for its record, whatever its directives say. A *claim* lets the node keep
 //! its copy id: it says that a file holds everything that this copy has ever acknowledged. So a claim must be gone from
-//! the disk before it becomes false. Notes about the data files follow (`past.rs`), and a [`checksum`] covers it all.
+//! the disk before it becomes false. Notes about the data files follow ([`Past`]), and a [`checksum`] covers it all.
 //!
 //! ```text
 //! #= sum 161 9d3f0c1e77b2d403
@@ -16,16 +16,17 @@ use std::sync::Arc;
 
 use redoubt_engine::config::Config;
 use redoubt_insync::{CopyId, Terms, start};
+use redoubt_replication::past::{NOTE, Past};
 use redoubt_wire::checksum::{self, Damage};
 use redoubt_wire::damaged::{self, Found};
 use redoubt_wire::input;
 use redoubt_wire::replace::replace;
 use tokio::sync::Notify;
 
-use super::past::Past;
+use crate::persistence::aof::history_number;
 use crate::persistence::load::Dataset;
 use crate::persistence::restore::fingerprint;
-use crate::replication::side_file::{Consequences, Contents, NOTE, Progress, SideFile, lines};
+use crate::replication::side_file::{Consequences, Contents, Progress, SideFile, lines};
 
 const CONSEQUENCES: Consequences = Consequences {
     unwritten: "After a restart this node may not know its in-sync set. Fix the disk, and keep target-sync-replicas in the configuration.",
@@ -104,7 +105,11 @@ impl Memory {
             is_open_ended: holder == Holder::AppendOnly,
             fits: self.claim_fits(dataset, config),
         });
-        start::Memory { terms: self.terms, claim, notes: self.past.as_ref().map(Past::evidence) }
+        start::Memory {
+            terms: self.terms,
+            claim,
+            notes: self.past.as_ref().map(|past| past.evidence(history_number)),
+        }
     }
 
     /// Whether there is a claim, and it is about the very files of `dataset`.
@@ -392,12 +397,12 @@ mod tests {
         let memory = Memory::parse(stored).unwrap();
         assert_eq!(memory.text(), stored);
         let end = (redoubt_replication::lineage::ReplId::parse(&[b'b'; 40]).unwrap(), 5310);
-        let (past, history) = (memory.past.unwrap(), crate::persistence::aof::history_number(end.0));
-        let notes = past.evidence();
+        let (past, history) = (memory.past.unwrap(), history_number(end.0));
+        let notes = past.evidence(history_number);
         assert!(notes.is_sound && notes.histories.contains(&history) && past.epoch_of(end) == 9);
         assert!(stored.lines().all(|line| line.starts_with('#') || line.starts_with("terms ")));
         let cut_off = Memory::parse(&stored[..stored.len() - 3]).unwrap();
-        assert!(cut_off.past.is_some_and(|past| !past.evidence().is_sound));
+        assert!(cut_off.past.is_some_and(|past| !past.evidence(history_number).is_sound));
     }
 
     #[test]
@@ -409,9 +414,8 @@ mod tests {
             (memory.past.unwrap(), stored.lines().filter_map(|line| line.strip_prefix("#= history ")));
         let last =
             redoubt_replication::lineage::ReplId::parse(histories.next_back().unwrap().as_bytes()).unwrap();
-        assert!(
-            past.lossless.is_some() && past.formers_of(last).len() == stored.matches("#= former").count()
-        );
+        assert!(past.to_string().contains("#= lossless "));
+        assert_eq!(past.formers_of(last).len(), stored.matches("#= former").count());
     }
 
     #[test]
@@ -420,7 +424,7 @@ mod tests {
         let memory = Memory::from_file(stored.as_bytes()).unwrap();
         assert!(
             memory.claim.is_some()
-                && memory.past.as_ref().is_some_and(|past| past.evidence().synced_offset > 0)
+                && memory.past.as_ref().is_some_and(|past| past.evidence(history_number).synced_offset > 0)
         );
         assert_eq!(memory.summed_text(), stored);
         for (at, bit) in (0..stored.len()).flat_map(|at| (0..8).map(move |bit| (at, bit))) {

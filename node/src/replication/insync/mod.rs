@@ -8,7 +8,6 @@
 
 mod doubts;
 mod file;
-mod past;
 mod recall;
 
 use std::sync::Arc;
@@ -17,15 +16,15 @@ use std::sync::atomic::Ordering;
 use doubts::Doubts;
 use file::{Holder, MemoryFile};
 pub use file::{Memory, end_claims};
-use past::{Past, Present};
 pub use recall::Recalled;
 use recall::recall_insync;
 use redoubt_engine::config::{AppendFsync, Config};
 use redoubt_engine::facts::ShutdownPhase;
 use redoubt_engine::insync::HELLO_CHANNEL;
 use redoubt_engine::load::Loading;
-use redoubt_insync::{Beat, CopyId, Disk, Output, Receipt, Settings, Sickness, WAKE};
-use redoubt_wire::resp::value::encode_command;
+use redoubt_insync::{CopyId, Disk, Output, Receipt, Settings, Sickness, WAKE};
+use redoubt_replication::past::Past;
+use redoubt_replication::recorder::{Files, Recorder};
 use redoubt_wire::{notice, warning};
 use tokio::sync::Notify;
 
@@ -33,9 +32,6 @@ use crate::buffers::hold::{Hold, Term};
 use crate::persistence::aof::{Aof, fsynced, is_filed};
 use crate::persistence::reread::{Pass, SmallFiles};
 use crate::shared::{Core, Shared};
-
-/// The interval at which the node notes how far its append-only file is synced, in ms.
-const NOTE_SYNC_MS: u64 = 1000;
 
 /// The driver's state for the in-sync set.
 #[derive(Debug, Default)]
@@ -52,9 +48,7 @@ pub struct InSync {
     /// The node has a mark, and its append-only file has no base yet, or the notes about that file are not on disk.
     awaits_disk: bool,
     /// The notes about the files of the present copy.
-    past: Option<Past>,
-    /// The time at which the notes next take in how far the append-only file is synced.
-    notes_sync_at_ms: u64,
+    recorder: Recorder,
 }
 
 /// Rereads `dump.rdb.insync`, whose writer changes when the node's folder does.
@@ -71,19 +65,6 @@ impl SmallFiles for PresentFile {
 /// Whether the directives promise that the disk has every write before it is acknowledged.
 fn syncs_each_write(config: &Config) -> bool {
     config.appendonly && config.appendfsync == AppendFsync::Always && !config.no_appendfsync_on_rewrite
-}
-
-fn encode_beat(Beat { terms, lease_ms, vouched }: Beat, time_ms: Option<u64>) -> Vec<u8> {
-    let time_ms = time_ms.map(|ms| ms.to_string());
-    let (terms, lease_ms) = (terms.to_string(), lease_ms.map(|ms| ms.to_string()));
-    let vouched = (vouched > 0).then(|| vouched.to_string());
-    let mut words = vec![&b"REPLCONF"[..], b"GETACK", terms.as_bytes()];
-    words.extend(lease_ms.iter().flat_map(|ms| [b"LEASE", ms.as_bytes()]));
-    words.extend(vouched.iter().flat_map(|offset| [b"VOUCHED", offset.as_bytes()]));
-    words.extend(time_ms.iter().flat_map(|ms| [b"TIME", ms.as_bytes()]));
-    let mut command = Vec::new();
-    encode_command(&mut command, &words);
-    command
 }
 
 /// Brings the in-sync state machine up to date and carries out its outputs. Returns whether the stream has grown.
@@ -117,9 +98,7 @@ pub(crate) fn settle_insync(shared: &Shared, core: &mut Core) -> bool {
             }
             Output::Beat(beat) if engine.is_master() => {
                 let now_ms = engine.monotonic_ms();
-                let time_ms =
-                    engine.replication.feed.insync.time_for_beat(crate::clock::unix_ms().unsigned_abs());
-                engine.replication.feed.append_bare(now_ms, &encode_beat(beat, time_ms));
+                engine.replication.feed.append_beat(now_ms, beat, crate::clock::unix_ms().unsigned_abs());
                 engine.settle_stream();
                 report_disk(core);
                 update_insync(shared, core);
@@ -181,7 +160,7 @@ pub(crate) fn leave_insync(shared: &Shared, synced: bool, saved: bool) {
     let mut core = shared.lock();
     let Some(mut file) = core.insync.file.take() else { return };
     // Note the last sync, so that the next start knows exactly where the append-only file has to end.
-    core.insync.notes_sync_at_ms = 0;
+    core.insync.recorder.hurry();
     note_past(&mut core, &shared.aof);
     let (config, insync) = (&core.engine.settings.config, &core.engine.replication.feed.insync);
     // A master that was alone has acknowledged nothing that its file lacks, so a full disk costs it no copy.
@@ -195,7 +174,7 @@ pub(crate) fn leave_insync(shared: &Shared, synced: bool, saved: bool) {
         Holder::snapshot(config).filter(|_| saved)
     };
     let claim = holder.filter(|_| insync.is_on()).map(|holder| (insync.copy(), holder));
-    file.set_now(config, Memory { terms: insync.terms(), claim, past: core.insync.past.clone() });
+    file.set_now(config, Memory { terms: insync.terms(), claim, past: core.insync.recorder.past().cloned() });
     if !stays_true {
         shared.aof.mark.erase();
     }
@@ -264,23 +243,6 @@ fn note_spares(core: &Core) {
     }
 }
 
-/// The state of the data, for the notes about the node's files.
-fn present(core: &Core, aof: &Aof, notes_sync: bool) -> Present {
-    let (engine, replication) = (&core.engine, &core.engine.replication);
-    let (lineage, insync) = (replication.feed.lineage(), &replication.feed.insync);
-    let has_history =
-        engine.dataset.loading == Loading::No && replication.link().is_none_or(|link| link.is_resumable());
-    Present {
-        last_change: has_history.then(|| (lineage.known_replid(), lineage.changed_at())),
-        epoch: insync.data_epoch(),
-        is_sound: is_filed(core)
-            && !aof.has_gaps()
-            && !replication.may_differ()
-            && insync.sickness() != Some(Sickness::DiskHangs),
-        synced: notes_sync.then(|| *aof.synced_place.lock()).flatten(),
-    }
-}
-
 /// Ends the claim and the notes, before the append-only file gets shorter. Returns whether they are gone from the
 /// disk. Blocks.
 pub(super) fn forget_files(core: &mut Core) -> bool {
@@ -292,18 +254,33 @@ pub(super) fn forget_files(core: &mut Core) -> bool {
 
 /// Keeps the notes about the node's files up to date.
 fn note_past(core: &mut Core, aof: &Aof) {
-    let now_ms = core.engine.monotonic_ms();
-    let notes_sync = now_ms >= core.insync.notes_sync_at_ms;
-    if notes_sync {
-        core.insync.notes_sync_at_ms = now_ms + NOTE_SYNC_MS;
+    let (engine, is_filed) = (&core.engine, is_filed(core));
+    let sickness = engine.replication.feed.insync.sickness();
+    let is_synced = is_filed && engine.settings.config.appendfsync != AppendFsync::No;
+    let files = Files {
+        is_loading: engine.dataset.loading != Loading::No,
+        is_sound: is_filed && !aof.has_gaps() && sickness != Some(Sickness::DiskHangs),
+        synced_offset: is_synced.then(|| synced_offset(core)),
+        // Asking takes the writer's lock, so ask only while the answer matters.
+        has_notes: core.insync.recorder.unsynced_from().is_some()
+            && core.insync.file.as_ref().is_some_and(|file| !file.is_behind()),
+    };
+    let recorder = &mut core.insync.recorder;
+    recorder.update(engine.monotonic_ms(), &engine.replication, files, || *aof.synced_place.lock());
+    if engine.is_master() && files.synced_offset < recorder.unsynced_from() {
+        // The workers of a former master may be waiting for this master's word.
+        core.engine.figures.facts.persistence.file.sync_wanted = true;
     }
-    let (present, insync) = (present(core, aof, notes_sync), &core.engine.replication.feed.insync);
-    core.insync.past.take_if(|past| past.copy != insync.copy() || !insync.is_on());
-    if insync.is_on() {
-        let past = core.insync.past.get_or_insert_with(|| Past::of(insync.copy()));
-        past.follow(present);
-        past.note_origin(present, core.engine.replication.feed.lineage(), insync.lossless());
-    }
+}
+
+/// The offset up to which the append-only file has every change on disk.
+fn synced_offset(core: &Core) -> u64 {
+    let feed = &core.engine.replication.feed;
+    let end = feed.lineage().offset();
+    let position = core.engine.figures.facts.persistence.file.figures.synced.load(Ordering::Acquire);
+    // Positions and offsets grow alike. Heartbeats and messages behind the last change need no sync.
+    let reached = end.saturating_sub(feed.stream().end().saturating_sub(position));
+    if reached >= feed.lineage().changed_at() { end } else { reached }
 }
 
 /// Tells the state machine how far the append-only file is synced, if that may stand in for a replica. Returns
@@ -315,16 +292,11 @@ pub(super) fn report_disk(core: &mut Core) -> bool {
         && is_filed(core)
         && feed.insync.terms().settings.replies_wait();
     let end = feed.lineage().offset();
-    let synced = || {
-        let position = core.engine.figures.facts.persistence.file.figures.synced.load(Ordering::Acquire);
-        // Positions and offsets grow alike. Heartbeats and messages behind the last change need no sync.
-        let reached = end.saturating_sub(feed.stream().end().saturating_sub(position));
-        if reached >= feed.lineage().changed_at() { end } else { reached }
-    };
     let file = core.insync.file.as_ref().filter(|_| stands_in);
-    let disk = file.map(|file| Disk { synced: synced(), claim: file.state_of_claim() });
-    let awaited_sync = (syncs_each_write(config) && is_filed(core)).then(synced);
-    core.engine.replication.feed.insync.set_awaited_sync(awaited_sync);
+    let disk = file.map(|file| Disk { synced: synced_offset(core), claim: file.state_of_claim() });
+    let awaited_sync = (syncs_each_write(config) && is_filed(core)).then(|| synced_offset(core));
+    let limit = awaited_sync.into_iter().chain(core.insync.recorder.unsynced_from()).min();
+    core.engine.replication.feed.insync.set_awaited_sync(limit);
     core.engine.replication.feed.insync.set_disk(disk, end);
     disk.is_some()
 }
@@ -336,7 +308,7 @@ fn remember_insync(core: &mut Core, aof: &Aof, waiter: &Arc<Notify>) {
     }
     note_past(core, aof);
     let (is_filed, disk_stands_in) = (is_filed(core), report_disk(core));
-    let InSync { file: Some(file), durable_from, admitted, past, .. } = &mut core.insync else { return };
+    let InSync { file: Some(file), durable_from, admitted, recorder, .. } = &mut core.insync else { return };
     let (config, feed) = (&core.engine.settings.config, &mut core.engine.replication.feed);
     let facts = &core.engine.figures.facts.persistence.file;
     let is_filed = is_filed && feed.insync.is_on();
@@ -347,11 +319,11 @@ fn remember_insync(core: &mut Core, aof: &Aof, waiter: &Arc<Notify>) {
     let is_true = if disk_stands_in
         && file.set_claim_soon(config, feed.insync.copy(), feed.insync.wants_claim(), waiter)
     {
-        file.set_notes(config, feed.insync.terms(), past.as_ref());
+        file.set_notes(config, feed.insync.terms(), recorder.past());
         true
     } else {
         let claim = claim.or(feed.insync.wants_claim().then_some((feed.insync.copy(), Holder::AppendOnly)));
-        file.set(config, feed.insync.terms(), claim, past.as_ref())
+        file.set(config, feed.insync.terms(), claim, recorder.past())
     };
     if !is_true {
         // The claim could not be removed. It stays true if its copy acknowledges nothing more, so become a new

@@ -1,18 +1,17 @@
 //! Tests of masters that restart with less data than their replicas hold, and of how the replicas react.
 
-use super::*;
-use crate::hold::{Hold, Standing};
-use crate::info::LinkState;
-use crate::role::Input;
+use redoubt_replication::hold::Hold;
+use redoubt_replication::lineage::ReplId;
+use redoubt_replication::mistakes::Mistake;
+use redoubt_simnode::{Damage, Disk, Point};
 
-const SUCCESSOR: Standing = Standing { has_data: true, may_be_promoted: true, master_answered: true };
+use super::*;
+
 const HOLD_MS: u64 = 60_000;
 
-/// The contents of a node's files.
-#[derive(Clone, Copy, Default)]
-struct Files {
-    data: DataSet,
-    place: Option<(ReplId, u64)>,
+/// The snapshot of a node of another deployment.
+fn another_nodes() -> Option<Point> {
+    Some(Point::foreign(ReplId::parse(&[b'f'; 40]).expect("an id"), 1 << 40))
 }
 
 impl World {
@@ -22,7 +21,6 @@ impl World {
         let mut world = World::new(seed, nodes, &config);
         for who in 1..nodes {
             world.nodes[who].repl.note_sentinel();
-            world.nodes[who].repl.set_standing(SUCCESSOR);
             world.follow(who, 0);
         }
         world.write(0, 1, 9);
@@ -30,52 +28,53 @@ impl World {
         world
     }
 
-    fn save(&mut self, who: usize) -> Files {
-        // The next write selects its database, as the first after a snapshot does.
-        self.nodes[who].repl.feed.select_needed = true;
-        let lineage = self.nodes[who].repl.feed.lineage();
-        Files { data: self.nodes[who].data, place: Some((lineage.known_replid(), lineage.offset())) }
+    fn save(&self, who: usize) -> Option<Point> {
+        Some(self.nodes[who].point())
     }
 
-    /// Kills a node, and starts it as a master from `files`.
-    fn restart(&mut self, who: usize, files: Files) {
+    /// Kills a node, and starts it as a master from a snapshot, or from nothing.
+    fn restart(&mut self, who: usize, snapshot: Option<Point>) {
         self.isolate(who, true);
         self.run_for(50);
-        let config = self.nodes[who].repl.feed.config.clone();
-        let mut node = Node::new(config, StdRng::from_rng(&mut self.rng));
-        node.data = files.data;
-        match files.place {
-            Some((replid, offset)) => node.repl.restore_master(replid, offset, 0),
-            None if files.data == DataSet::default() => node.repl.feed.note_empty_start(),
-            None => {}
-        }
-        node.repl.follow_from_start(self.now);
-        if let Some((replid, offset)) = files.place {
-            self.truth.note_fork(replid, offset, node.repl.feed.lineage().replid(), files.data.digest);
-        }
-        self.nodes[who] = node;
+        let node = &mut self.nodes[who];
+        node.kill(self.now * MS, false);
+        node.disk = Disk::default();
+        snapshot.into_iter().for_each(|snapshot| node.disk.suffer(Damage::Snapshot(snapshot)));
+        self.start(who);
         self.isolate(who, false);
-        self.note(who);
     }
 
-    /// Creates another deployment's master, whose role dates from now: by a confirmation, or by its start alone.
-    fn foreign_master(&mut self, is_confirmed: bool) -> Node {
-        let mut node = Node::new(self.nodes[0].repl.feed.config.clone(), StdRng::from_rng(&mut self.rng));
-        node.data = ANOTHER_NODES.data;
-        node.repl.follow_from_start(self.now);
+    /// Starts the last node as another deployment's master, whose role dates from now: by a confirmation, or by its start alone.
+    fn start_foreign_master(&mut self, is_confirmed: bool) {
+        let last = self.nodes.len() - 1;
+        self.restart(last, another_nodes());
         if is_confirmed {
-            node.repl.feed.confirm("a test");
-            node.repl.handle_timeout(self.now);
+            self.promote(last);
+            self.run_for(1);
         }
-        node
     }
 
-    /// Kills the master, and lets `node` answer at its address.
-    fn replace_master(&mut self, node: Node) {
+    /// Lets the last node answer at the master's address.
+    fn replace_master(&mut self) {
         self.isolate(0, true);
-        self.nodes[0] = node;
+        self.run_for(1);
+        let last = self.nodes.len() - 1;
+        let [master, foreign] = self.nodes.get_disjoint_mut([0, last]).expect("there are two nodes");
+        std::mem::swap(&mut master.repl, &mut foreign.repl);
+        std::mem::swap(&mut master.data, &mut foreign.data);
+        self.nodes.pop();
+        self.stopped.push(last);
         self.isolate(0, false);
-        self.note(0);
+    }
+
+    /// Lets node 0 stand for a redis-server from now on.
+    fn make_master_redis(&mut self) {
+        self.nodes[0].config = self.nodes[0].config.clone().of_redis();
+    }
+
+    fn set_hold_timeout(&mut self, hold_timeout_ms: u64) {
+        let node = &mut self.nodes[1];
+        node.repl.feed.set_config(self.now, FeedConfig { hold_timeout_ms, ..node.config.feed.clone() });
     }
 
     fn write_and_wait(&mut self) {
@@ -94,17 +93,14 @@ impl World {
     }
 
     /// Restarts the master from `files`, and returns whether replica 1 has kept its data some seconds later.
-    fn keeps_data_against(&mut self, files: Files) -> bool {
-        let held = self.nodes[1].data;
+    fn keeps_data_against(&mut self, files: Option<Point>) -> bool {
+        let held = self.nodes[1].data.clone();
         self.restart(0, files);
         self.run_for(15_000);
-        assert_eq!(self.holds_back(1), self.nodes[1].link_state() != Some(LinkState::Connected));
+        assert_eq!(self.holds_back(1), !self.nodes[1].is_linked());
         self.holds_back(1) && self.nodes[1].data == held
     }
 }
-
-const ANOTHER_NODES: Files =
-    Files { data: DataSet { digest: 7, keys: [7, 0, 0] }, place: Some((ReplId::NONE, 1 << 40)) };
 
 #[test]
 fn a_master_that_returns_with_less_yields_to_its_replica() {
@@ -112,13 +108,13 @@ fn a_master_that_returns_with_less_yields_to_its_replica() {
         let mut world = World::supervised(seed, 3);
         let older = world.save(0);
         world.write_and_wait();
-        let held = world.nodes[1].data;
+        let held = world.nodes[1].data.clone();
         assert!(
-            world.keeps_data_against([Files::default(), older, ANOTHER_NODES][seed as usize / 3]),
+            world.keeps_data_against([None, older, another_nodes()][seed as usize / 3].clone()),
             "{seed}"
         );
         assert!(world.nodes[0].repl.feed.is_guarded() && world.nodes[0].repl.feed.stats().full == 0);
-        assert!(world.nodes[1].logged("its master was restarted, and lacks writes"));
+        assert!(world.logged(1, "its master was restarted, and lacks writes"));
         world.promote(1);
         world.follow(0, 1);
         world.follow(2, 1);
@@ -131,21 +127,20 @@ fn a_master_that_returns_with_less_yields_to_its_replica() {
 #[test]
 fn pings_are_no_history() {
     let mut world = World::supervised(1, 2);
-    let files = world.save(0);
+    let (files, offset) = (world.save(0), world.nodes[0].offset());
     world.run_for(35_000);
-    assert!(Some(world.nodes[1].repl.feed.lineage().offset()) > files.place.map(|(_, offset)| offset));
+    assert!(world.nodes[1].offset() > offset);
     assert!(!world.keeps_data_against(files));
 }
 
 #[test]
 fn a_master_that_was_not_restarted_is_followed_under_any_name() {
     let mut world = World::supervised(2, 2);
-    world.restart(0, Files::default());
+    world.restart(0, None);
     world.run_for(3_000);
     world.nodes[1].repl.end_hold(world.now, "a test");
     world.write_and_wait_after_guard();
     world.nodes[0].repl.feed.renew_history();
-    world.note(0);
     world.break_link_of(1);
     world.run_for(1_000);
     assert!(!world.holds_back(1));
@@ -154,38 +149,63 @@ fn a_master_that_was_not_restarted_is_followed_under_any_name() {
 #[test]
 fn only_a_supervised_successor_holds_back() {
     let changes: [fn(&mut World); 4] = [
-        |world| world.nodes[1].repl.set_standing(Standing { has_data: false, ..SUCCESSOR }),
-        |world| world.nodes[1].repl.set_standing(Standing { may_be_promoted: false, ..SUCCESSOR }),
-        |world| world.nodes[1].repl.feed.config.hold_timeout_ms = 0,
-        |world| world.nodes[1].repl.custody = Default::default(),
+        |world| world.nodes[0].change(world.now * MS, |data| data.set(0, Default::default())),
+        |world| world.nodes[1].config.priority = 0,
+        |world| world.set_hold_timeout(0),
+        |world| {
+            world.restart(1, None);
+            world.follow(1, 0);
+        },
     ];
     for (index, change) in changes.into_iter().enumerate() {
         let mut world = World::supervised(3, 2);
         change(&mut world);
         world.break_link_of(1);
-        world.write_and_wait();
-        assert!(!world.keeps_data_against(Files::default()), "{index}");
+        world.run_for(10_000);
+        assert!(world.nodes[1].is_linked() && !world.keeps_data_against(None), "{index}");
     }
 }
 
 #[test]
 fn a_decision_or_the_timeout_ends_the_hold() {
     let ends: [fn(&mut World); 4] = [
-        |world| assert!(world.nodes[1].repl.end_hold(world.now, "a test")),
+        |world| world.follow(1, 0),
         |world| world.nodes[0].repl.feed.confirm("a test"),
-        |world| {
-            world.nodes[0].repl.declare_restore();
-            world.note(0);
-        },
+        |world| world.nodes[0].repl.declare_restore(),
         |world| world.run_for(HOLD_MS - 15_000),
     ];
     for end in ends {
         let mut world = World::supervised(4, 2);
-        assert!(world.keeps_data_against(Files::default()));
+        assert!(world.keeps_data_against(None));
         end(&mut world);
         world.run_for(3_000);
         assert!(!world.holds_back(1));
         world.write_and_wait_after_guard();
+    }
+}
+
+/// The order was sent before the master forgot, and has waited in the socket of a replica that stood still.
+#[test]
+fn no_order_of_a_sentinel_that_is_older_than_a_hold_makes_the_replica_copy_the_master_that_forgot() {
+    let detours: [fn(&mut World); 3] =
+        [|_| {}, |world| world.nodes[1].follow(world.now * MS, address(2), true), |world| world.promote(1)];
+    for (index, detour) in detours.into_iter().enumerate() {
+        for mistake in [None, Some(Mistake::ObeysStaleOrder)] {
+            let mut world = World::supervised(15, 3);
+            world.isolate(2, true);
+            world.nodes[1].repl.plant(mistake);
+            let held = world.nodes[1].data.clone();
+            assert!(world.keeps_data_against(None));
+            detour(&mut world);
+            world.run_for(2_000);
+            world.nodes[1].follow(world.now * MS, address(0), true);
+            world.run_for(15_000);
+            assert_eq!(
+                world.holds_back(1) && world.nodes[1].data == held,
+                mistake.is_none(),
+                "detour {index}"
+            );
+        }
     }
 }
 
@@ -199,7 +219,7 @@ fn a_replica_that_was_away_needs_proof() {
         let files = world.save(0);
         world.restart(0, files);
         world.write(0, 1, 9);
-        let files = if knows_more { world.save(0) } else { Files::default() };
+        let files = if knows_more { world.save(0) } else { None };
         world.isolate(1, false);
         assert_eq!(world.keeps_data_against(files), holds);
     }
@@ -209,7 +229,7 @@ fn a_replica_that_was_away_needs_proof() {
 fn a_master_that_has_served_for_long_is_not_stopped() {
     let mut world = World::supervised(6, 2);
     world.isolate(1, true);
-    world.restart(0, Files::default());
+    world.restart(0, None);
     world.run_for(2 * HOLD_MS);
     world.nodes[0].repl.feed.handle_ahead(world.now, &Default::default(), "10.0.0.9", HOLD_MS);
     assert!(!world.nodes[0].repl.feed.is_guarded());
@@ -221,12 +241,12 @@ fn a_master_that_has_served_for_long_is_not_stopped() {
 fn behind_redis_the_offset_of_the_snapshot_tells() {
     for seed in 0..3 {
         let mut world = World::supervised(seed, 2);
-        world.introduces = false;
+        world.make_master_redis();
         world.write_and_wait();
         let files = world.save(0);
         assert!(!world.keeps_data_against(files));
         world.write_and_wait();
-        assert!(world.keeps_data_against(Files::default()));
+        assert!(world.keeps_data_against(None));
         assert_eq!(world.nodes[0].repl.feed.stats().full, 1, "it asks for no further snapshots");
     }
 }
@@ -235,25 +255,22 @@ fn behind_redis_the_offset_of_the_snapshot_tells() {
 #[test]
 fn behind_redis_a_master_with_its_keys_and_without_its_offset_is_followed() {
     let mut world = World::supervised(9, 2);
-    world.introduces = false;
+    world.make_master_redis();
     world.write_and_wait();
     let files = world.save(0);
-    assert!(!world.keeps_data_against(Files { place: None, ..files }));
+    assert!(!world.keeps_data_against(files.map(Point::without_place)));
 }
 
 #[test]
 fn a_master_that_was_restarted_twice_unseen_keeps_its_later_writes() {
     let mut world = World::supervised(10, 2);
-    // Take the replica out so that it misses what follows, as if it were suspended.
-    let replica =
-        std::mem::replace(&mut world.nodes[1], Node::new(FeedConfig::default(), StdRng::seed_from_u64(0)));
+    world.stopped.push(1);
     for _ in 0..2 {
         let files = world.save(0);
         world.restart(0, files);
         world.write(0, 1, 9);
     }
-    world.nodes[1] = replica;
-    world.nodes[1].repl.handle(world.now, Input::Closed("connection lost"));
+    world.stopped.clear();
     world.run_for(3_000);
     assert!(!world.holds_back(1));
 }
@@ -261,12 +278,14 @@ fn a_master_that_was_restarted_twice_unseen_keeps_its_later_writes() {
 #[test]
 fn a_master_that_returns_at_another_address_is_judged_as_well() {
     let mut world = World::supervised(11, 2);
-    world.introduces = false;
+    world.make_master_redis();
     world.nodes[1].repl.set_master_node("a".repeat(40));
+    world.nodes[1].standing = Some((true, true));
     world.break_link_of(1);
     world.write_and_wait();
-    world.restart(0, Files::default());
-    world.follow(1, 0);
+    world.restart(0, None);
+    let link = world.nodes[1].repl.link().expect("it is a replica").config().clone();
+    world.nodes[1].repl.follow(world.now, link);
     world.run_for(15_000);
     assert!(world.holds_back(1));
 }
@@ -275,13 +294,15 @@ fn a_master_that_returns_at_another_address_is_judged_as_well() {
 fn a_stranger_is_never_copied() {
     for introduces in [true, false] {
         let mut world = World::supervised(7, 2);
-        world.introduces = introduces;
+        if !introduces {
+            world.make_master_redis();
+        }
         world.nodes[1].repl.set_master_node("a".repeat(40));
-        world.nodes[1].repl.set_standing(Standing { master_answered: false, ..SUCCESSOR });
-        let held = world.nodes[1].data;
-        world.restart(0, ANOTHER_NODES);
+        world.nodes[1].standing = Some((true, false));
+        let held = world.nodes[1].data.clone();
+        world.restart(0, another_nodes());
         world.run_for(5 * HOLD_MS);
-        assert_eq!((world.nodes[1].repl.hold(), world.nodes[1].data), (Some(Hold::Stranger), held));
+        assert_eq!((world.nodes[1].repl.hold(), &world.nodes[1].data), (Some(Hold::Stranger), &held));
         assert!(!world.nodes[0].repl.feed.is_guarded());
     }
 }
@@ -289,13 +310,14 @@ fn a_stranger_is_never_copied() {
 #[test]
 fn under_sentinels_a_master_that_served_beside_ours_is_not_copied_until_somebody_says_so() {
     for is_confirmed in [true, false] {
-        let mut world = World::supervised(12, 2);
-        let (stranger, held) = (world.foreign_master(is_confirmed), world.nodes[1].data);
+        let mut world = World::supervised(12, 3);
+        world.start_foreign_master(is_confirmed);
+        let held = world.nodes[1].data.clone();
         world.run_for(3 * HOLD_MS);
-        world.replace_master(stranger);
+        world.replace_master();
         world.run_for(15_000);
-        assert!(world.holds_back(1) && world.nodes[1].data == held, "{is_confirmed}");
-        assert!(world.nodes[1].logged("another node, with an unrelated history"));
+        assert!(world.holds_back(1) && world.nodes[1].data == held, "{is_confirmed}: {:?}", world.logs[1]);
+        assert!(world.logged(1, "another node, with an unrelated history"));
         assert!(!world.nodes[0].repl.feed.is_guarded(), "the stranger goes on serving its own clients");
         world.nodes[0].repl.feed.confirm("a test");
         world.run_for(5_000);
@@ -306,12 +328,11 @@ fn under_sentinels_a_master_that_served_beside_ours_is_not_copied_until_somebody
 
 #[test]
 fn a_restore_is_copied_although_it_was_declared_while_the_old_master_ran() {
-    let mut world = World::supervised(13, 2);
-    let mut restored = world.foreign_master(false);
-    restored.repl.declare_restore();
-    restored.repl.handle_timeout(world.now);
+    let mut world = World::supervised(13, 3);
+    world.start_foreign_master(false);
+    world.nodes[2].repl.declare_restore();
     world.run_for(HOLD_MS);
-    world.replace_master(restored);
+    world.replace_master();
     world.run_for(5_000);
     assert!(!world.holds_back(1));
     world.write_and_wait();
@@ -319,20 +340,18 @@ fn a_restore_is_copied_although_it_was_declared_while_the_old_master_ran() {
 
 #[test]
 fn old_bytes_that_a_stopped_replica_reads_do_not_make_its_confirmed_master_a_stranger() {
-    let mut world = World::supervised(14, 2);
-    let replica =
-        std::mem::replace(&mut world.nodes[1], Node::new(FeedConfig::default(), StdRng::seed_from_u64(0)));
+    let mut world = World::supervised(14, 3);
+    world.stopped.push(1);
     world.isolate(0, true);
     world.run_for(5_000);
-    let master = world.foreign_master(true);
-    world.replace_master(master);
+    world.start_foreign_master(true);
+    world.replace_master();
     world.run_for(20_000);
-    world.nodes[1] = replica;
     for late_ms in 0..2 {
         world.nodes[1].repl.handle_master_bytes(world.now + late_ms, &mut &b"*"[..]);
     }
     world.run_for(2);
-    world.nodes[1].repl.handle(world.now, Input::Closed("connection lost"));
+    world.stopped.retain(|who| *who != 1);
     world.run_for(3_000);
     assert!(!world.holds_back(1));
 }
@@ -357,8 +376,8 @@ fn a_replica_that_differs_takes_no_handover_and_begins_an_unrelated_history() {
 fn runs_that_lose_writes(hold_timeout_ms: u64) -> Vec<u64> {
     let loses = |seed: &u64| {
         let mut world = World::supervised(*seed, 2);
-        world.nodes[1].repl.feed.config.hold_timeout_ms = hold_timeout_ms;
-        let mut files = vec![Files::default(), ANOTHER_NODES, Files { place: None, ..ANOTHER_NODES }];
+        world.set_hold_timeout(hold_timeout_ms);
+        let mut files = vec![None, another_nodes(), another_nodes().map(Point::without_place)];
         for _ in 0..world.rng.random_range(0..6) {
             files.push(world.save(0));
             world.write_and_wait();
@@ -366,17 +385,17 @@ fn runs_that_lose_writes(hold_timeout_ms: u64) -> Vec<u64> {
             world.run_for(pause);
         }
         files.push(world.save(0));
-        let held = world.nodes[1].data;
+        let held = world.nodes[1].data.clone();
         for _ in 0..world.rng.random_range(1..4) {
-            let pick = files[world.rng.random_range(0..files.len())];
+            let pick = files[world.rng.random_range(0..files.len())].clone();
             world.restart(0, pick);
             // The master's run may be cut short by the next restart, and a broken disk may make a synchronisation fail.
-            world.nodes[0].broken_disk = world.rng.random_bool(0.3);
+            world.nodes[0].fails_syncs = world.rng.random_bool(0.3);
             let pause = world.rng.random_range(0..6_000);
             world.run_for(pause);
             world.break_link_of(1);
         }
-        world.nodes[0].broken_disk = false;
+        world.nodes[0].fails_syncs = false;
         world.run_for(20_000);
         let master = usize::from(world.holds_back(1));
         if master == 1 {
@@ -399,7 +418,7 @@ fn no_replica_gives_up_its_data_for_a_master_that_forgot_them() {
 fn a_replica_passes_on_its_masters_former_history_only_until_it_differs() {
     let mut world = World::supervised(8, 2);
     world.promote(1);
-    world.restart(0, Files { data: DataSet::default(), place: None });
+    world.restart(0, None);
     world.follow(0, 1);
     world.run_until_in_sync_with(1);
     let former =

@@ -1,13 +1,13 @@
 //! Runs in which a node's keys change behind its back, as when it has loaded damaged files.
 //!
-//! Only the counts of keys change. The digest still names the writes, so the other checks of a run stay in force.
+//! Only the counts of keys change. The data still have their history, so the other checks of a run stay in force.
 
 use std::ops::Range;
 
 use redoubt_simkit::seeds::Seeds;
 
 use super::*;
-use crate::mistakes::{Mistake, Planted};
+use redoubt_replication::mistakes::Mistake;
 
 const SEEDS: Range<u64> = 80_000..80_200;
 const NODES: usize = 3;
@@ -22,10 +22,10 @@ impl World {
             NODES,
             &FeedConfig { diskless_sync_delay_ms: 0, ping_period_ms: 3_000, ..FeedConfig::default() },
         );
-        world.nodes.iter_mut().for_each(|node| node.repl.planted = Planted::new(mistake));
+        world.nodes.iter_mut().for_each(|node| node.repl.plant(mistake));
         world.follow(1, 0);
         world.follow(2, second_master);
-        while world.nodes[0].data.keys.contains(&0) {
+        while world.nodes[0].data.counts.contains(&0) {
             world.write(0, 2, 9);
         }
         world.run_until_in_sync_with(0);
@@ -52,7 +52,7 @@ impl World {
 
     /// Makes a node lose a key, gain one, or have one in another database.
     fn damage(&mut self, who: usize) {
-        let (db, keys) = (self.rng.random_range(0..3), &mut self.nodes[who].data.keys);
+        let (db, keys) = (self.rng.random_range(0..3), &mut self.nodes[who].data.counts);
         match self.rng.random_range(0..3) {
             0 => keys[db] -= 1,
             1 => keys[db] += 1,
@@ -85,10 +85,10 @@ fn damage_and_mend(seed: u64, mistake: Option<Mistake>) -> Result<(), &'static s
         demand(replica.may_differ() == differs, "a replica that differs ranks last")?;
         if differs {
             demand(world.failover(0, Some(who), 0, false).is_err(), "it takes no handover")?;
-            let data = world.nodes[who].data;
+            let data = world.nodes[who].data.clone();
             world.kill_link_of(who);
             world.run_for(NOTICE_MS);
-            demand(world.nodes[who].aside == Some(data), "its data are set aside")?;
+            demand(world.aside[who] == Some(data), "its data are set aside")?;
         }
     }
     world.has_damage = false;
@@ -102,7 +102,7 @@ fn copy_writable_replica(seed: u64, mistake: Option<Mistake>) -> Result<(), &'st
     let mut world = World::filled(seed, 1, mistake);
     world.damage(1);
     world.nodes[1].repl.note_own_change();
-    world.nodes[2].repl.with_link(|link| link.want_copy());
+    world.nodes[1].lacks_backlog = true;
     world.break_link_of(2);
     world.run_for(2 * NOTICE_MS);
     assert_eq!(world.nodes[2].data, world.nodes[1].data);

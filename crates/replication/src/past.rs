@@ -19,11 +19,14 @@ use std::fmt;
 
 use redoubt_insync::start::{Notes, Place};
 use redoubt_insync::{CopyId, Lossless};
-use redoubt_persist::aof::writer::At;
-use redoubt_replication::lineage::{Lineage, ReplId};
 
-use crate::persistence::aof::history_number;
-use crate::replication::side_file::NOTE;
+use super::lineage::{Lineage, ReplId};
+
+/// The first word of a line that older versions skip as a comment.
+pub const NOTE: &str = "#=";
+
+/// A replication id and an offset in that history.
+pub type At = (ReplId, u64);
 
 /// The maximum number of histories, and of epochs, that are noted.
 const MOST_ENTRIES: usize = 16;
@@ -63,7 +66,7 @@ pub(super) struct Present {
 
 impl Past {
     /// The notes of a copy that has no files yet.
-    pub(super) fn of(copy: CopyId) -> Past {
+    pub fn of(copy: CopyId) -> Past {
         Past {
             copy,
             histories: Vec::new(),
@@ -75,8 +78,8 @@ impl Past {
         }
     }
 
-    /// The part of the notes by which a start judges the append-only file.
-    pub(super) fn evidence(&self) -> Notes {
+    /// The part of the notes by which a start judges the append-only file. `history_number` stands for a replication id there.
+    pub fn evidence(&self, history_number: fn(ReplId) -> u64) -> Notes {
         let histories = self.histories.iter().copied().map(history_number).collect();
         let place = |&(replid, offset): &At| Place { history: history_number(replid), offset };
         let formers = self.formers.0.iter().map(place).collect();
@@ -90,14 +93,23 @@ impl Past {
     }
 
     /// The earliest epoch in which the files can end.
-    pub(super) fn first_epoch(&self) -> Option<u64> {
+    pub fn first_epoch(&self) -> Option<u64> {
         self.epochs.first().map(|entry| entry.epoch)
     }
 
     /// The epoch of data that end at `loaded`; 0 if it is not known.
-    pub(super) fn epoch_of(&self, (replid, offset): At) -> u64 {
-        let reached = self.epochs.iter().rfind(|entry| entry.from <= offset);
-        reached.filter(|_| self.histories.contains(&replid)).map_or(0, |entry| entry.epoch)
+    pub fn epoch_of(&self, (replid, offset): At) -> u64 {
+        if self.histories.contains(&replid) { self.epoch_at(offset) } else { 0 }
+    }
+
+    /// The newest epoch that a file has reached if it is on disk up to `offset`.
+    pub(super) fn epoch_at(&self, offset: u64) -> u64 {
+        self.epochs.iter().rfind(|entry| entry.from <= offset).map_or(0, |entry| entry.epoch)
+    }
+
+    /// The offset at which the first epoch after `epoch` begins, if there is one.
+    pub(super) fn end_of_epoch(&self, epoch: u64) -> Option<u64> {
+        self.epochs.iter().find(|entry| entry.epoch > epoch).map(|entry| entry.from)
     }
 
     /// The same notes, for the copy that has taken the files over.
@@ -106,7 +118,7 @@ impl Past {
     }
 
     /// The histories before `replid`, as far as the notes tell them.
-    pub(super) fn formers_of(&self, replid: ReplId) -> &[At] {
+    pub fn formers_of(&self, replid: ReplId) -> &[At] {
         let (formers, last) = &self.formers;
         let count = formers.iter().position(|(former, _)| *former == replid);
         &formers[..count.unwrap_or(if *last == Some(replid) { formers.len() } else { 0 })]
@@ -149,7 +161,7 @@ impl Past {
     }
 
     /// Reads one note, without its first word, into `past`. Notes that are damaged, or of a later version, are skipped.
-    pub(super) fn take(past: &mut Option<Past>, words: &[&str]) -> Option<()> {
+    pub fn take(past: &mut Option<Past>, words: &[&str]) -> Option<()> {
         match (words, past.as_mut()) {
             (["file-of", copy], _) => *past = CopyId::parse(copy).map(Past::of),
             (["history", replid], Some(past)) => add(&mut past.histories, ReplId::parse(replid.as_bytes())?),
@@ -206,6 +218,10 @@ mod tests {
 
     use super::*;
 
+    fn history_number(replid: ReplId) -> u64 {
+        replid.as_str().as_bytes()[0].into()
+    }
+
     fn at(letter: u8, offset: u64) -> At {
         (ReplId::parse(&[letter; 40]).unwrap(), offset)
     }
@@ -217,7 +233,8 @@ mod tests {
     /// Whether a member that has lost its power takes a file which ends at `(replid, offset)` for its own.
     fn vouches(past: &Past, (replid, offset): At) -> bool {
         let terms = Terms::parse("1/500/1,0,0").unwrap();
-        let memory = File::Sound(start::Memory { terms, claim: None, notes: Some(past.evidence()) });
+        let memory =
+            File::Sound(start::Memory { terms, claim: None, notes: Some(past.evidence(history_number)) });
         let found = Evidence { data: Data::AppendOnly, memory, ..Evidence::default() };
         let end = Some(Place { history: history_number(replid), offset });
         start::conclude(&found, &Loaded { end, ..Loaded::default() }).origin == Origin::FileOf(past.copy)
@@ -253,7 +270,7 @@ mod tests {
             let memory = start::Memory {
                 terms: Terms::parse("1/500/1,0,0").unwrap(),
                 claim,
-                notes: Some(past.evidence()),
+                notes: Some(past.evidence(history_number)),
             };
             let found =
                 Evidence { data: Data::AppendOnly, memory: File::Sound(memory), ..Evidence::default() };

@@ -5,8 +5,8 @@ use std::ops::Range;
 use redoubt_simkit::seeds::Seeds;
 
 use super::*;
-use crate::backlog::{BACKLOG_MIN_SIZE, OutputLimit};
-use crate::info::{FailoverState, LinkState};
+use redoubt_replication::backlog::{BACKLOG_MIN_SIZE, OutputLimit};
+use redoubt_replication::info::FailoverState;
 
 fn config() -> FeedConfig {
     FeedConfig {
@@ -23,7 +23,7 @@ impl World {
         let expected = &self.nodes[master];
         self.nodes.iter().all(|node| {
             let (ours, theirs) = (node.repl.feed.lineage(), expected.repl.feed.lineage());
-            (ours.replid(), ours.offset(), node.data) == (theirs.replid(), theirs.offset(), expected.data)
+            (ours.replid(), ours.offset(), &node.data) == (theirs.replid(), theirs.offset(), &expected.data)
         })
     }
 
@@ -37,21 +37,14 @@ impl World {
             }
         }
         let states: Vec<_> =
-            self.nodes.iter().map(|n| (n.link_state(), n.repl.feed.lineage().clone(), n.data)).collect();
+            self.nodes.iter().map(|n| (n.is_linked(), n.repl.feed.lineage(), &n.data)).collect();
         let tails: Vec<_> =
-            self.nodes.iter().map(|n| n.log.iter().rev().take(8).rev().collect::<Vec<_>>()).collect();
+            self.logs.iter().map(|log| log.iter().rev().take(8).rev().collect::<Vec<_>>()).collect();
         panic!("not in sync after a minute: {states:#?} {tails:#?}");
     }
 
     fn full_syncs(&self, who: usize) -> u64 {
         self.nodes[who].repl.feed.stats().full
-    }
-
-    pub(super) fn break_link_of(&mut self, replica: usize) {
-        let mut ids: Vec<ConnId> =
-            self.conns.iter().filter(|(_, c)| c.replica == replica).map(|(id, _)| *id).collect();
-        ids.sort_unstable();
-        ids.into_iter().for_each(|id| self.break_conn(id));
     }
 
     /// Aborts a FAILOVER that is still waiting. That is safe before the target was asked.
@@ -79,9 +72,10 @@ impl World {
                 }
             }
             64..67 => {
-                // Break the newest connection, which is one of two if a replica has just opened its second.
-                if let Some(&newest) = self.conns.keys().max() {
-                    self.break_conn(newest);
+                // Break a replica's newest connection, which is one of two if it has just opened its second.
+                let who = self.some_node();
+                if let Some((&newest, _)) = self.connections.iter().rfind(|(_, one)| one.replica == who) {
+                    self.break_connection(newest);
                 }
             }
             67..74 => {
@@ -106,7 +100,7 @@ impl World {
             }
             _ => {
                 let who = self.some_node();
-                self.nodes[who].broken_disk ^= true;
+                self.nodes[who].fails_syncs ^= true;
             }
         }
     }
@@ -132,7 +126,7 @@ fn chaos(seeds: Seeds, nodes: usize, config: &FeedConfig) {
         }
         for who in 0..nodes {
             world.isolate(who, false);
-            world.nodes[who].broken_disk = false;
+            world.nodes[who].fails_syncs = false;
         }
         world.promote(master);
         for (i, who) in (0..nodes).filter(|who| *who != master).enumerate() {
@@ -192,18 +186,18 @@ fn thousands_of_schedules_end_in_agreement() {
 #[test]
 fn on_two_connections_a_replica_outlasts_more_writes_than_its_limit() {
     let output_limit = OutputLimit { hard_bytes: 20_000, soft_bytes: 0, soft_ms: 0 };
-    for dialect in DIALECTS {
+    for (dialect, has_two) in DIALECTS.into_iter().zip([false, true, true]) {
         let mut world = World::new(13, 2, &FeedConfig { output_limit, ..config() });
-        world.dialects[1] = dialect;
+        world.nodes[1].config.lacks = dialect;
         world.follow(1, 0);
         for _ in 0..700 {
             world.write(0, 1, 600);
             world.run_for(10);
-            assert!(dialect.is_none() || world.nodes[0].repl.feed.replica_count() <= 1);
+            assert!(!has_two || world.nodes[0].repl.feed.replica_count() <= 1);
         }
         world.run_until_in_sync_with(0);
-        assert_eq!(world.full_syncs(0) == 1, dialect.is_some(), "{dialect:?}");
-        assert_eq!(world.nodes[0].logged("is dropped"), dialect.is_none(), "{dialect:?}");
+        assert_eq!(world.full_syncs(0) == 1, has_two, "{dialect:?}");
+        assert_eq!(world.logged(0, "is dropped"), !has_two, "{dialect:?}");
     }
 }
 
@@ -215,14 +209,13 @@ fn slowed_writers_keep_a_replica_behind_a_narrow_network() {
         let mut world = World::new(14, 2, &FeedConfig { output_limit, max_write_delay_ms, ..config() });
         world.follow(1, 0);
         world.run_until_in_sync_with(0);
-        world.weather.window = 700;
+        world.nodes[0].window = 700;
         while world.now < 30_000 {
             world.write(0, 1, 600);
             world.run_for(10 + world.nodes[0].repl.feed.write_delay_ms());
         }
-        let master = &world.nodes[0];
-        assert_eq!(master.logged("is dropped"), max_write_delay_ms == 0, "{output_limit:?}");
-        assert_eq!(master.logged("writers are slowed"), max_write_delay_ms > 0, "{output_limit:?}");
+        assert_eq!(world.logged(0, "is dropped"), max_write_delay_ms == 0, "{output_limit:?}");
+        assert_eq!(world.logged(0, "writers are slowed"), max_write_delay_ms > 0, "{output_limit:?}");
         world.run_until_in_sync_with(0);
         world.run_for(1_000);
         assert_eq!(world.nodes[0].repl.feed.write_delay_ms(), 0);
@@ -234,7 +227,7 @@ fn a_short_break_costs_no_full_synchronization() {
     let mut world = World::new(1, 2, &config());
     world.follow(1, 0);
     world.run_until_in_sync_with(0);
-    assert!(world.nodes[1].logged("MASTER <-> REPLICA sync: Finished with success"));
+    assert!(world.logged(1, "MASTER <-> REPLICA sync: Finished with success"));
     world.nodes[0].repl.feed.reset_stats();
     for _ in 0..5 {
         world.break_link_of(1);
@@ -243,7 +236,7 @@ fn a_short_break_costs_no_full_synchronization() {
     }
     assert_eq!(world.full_syncs(0), 0);
     assert_eq!(world.nodes[0].repl.feed.stats().partial_ok, 5);
-    assert!(world.nodes[1].logged("Successful partial resynchronization with master."));
+    assert!(world.logged(1, "Successful partial resynchronization with master."));
 }
 
 #[test]
@@ -259,8 +252,8 @@ fn a_break_longer_than_the_backlog_costs_a_full_synchronization() {
     world.isolate(1, false);
     world.run_until_in_sync_with(0);
     assert_eq!(world.full_syncs(0), 2);
-    assert!(world.nodes[0].logged("for lack of backlog"));
-    assert!(world.nodes[0].logged("raise repl-backlog-size from 16384"));
+    assert!(world.logged(0, "for lack of backlog"));
+    assert!(world.logged(0, "raise repl-backlog-size from 16384"));
 }
 
 #[test]
@@ -292,7 +285,7 @@ fn an_old_master_with_writes_of_its_own_starts_over() {
     world.follow(0, 1);
     world.run_until_in_sync_with(1);
     assert_eq!(world.full_syncs(1), 1);
-    assert!(world.nodes[1].logged("Requested offset for second ID was"));
+    assert!(world.logged(1, "Requested offset for second ID was"));
 }
 
 #[test]
@@ -309,20 +302,20 @@ fn a_chain_learns_of_a_failover_without_full_synchronization() {
     world.write(1, 2, 40);
     world.run_until_in_sync_with(1);
     assert_eq!((0..4).map(|who| world.full_syncs(who)).collect::<Vec<_>>(), before);
-    assert!(world.nodes[3].logged("Master replication ID changed to"));
+    assert!(world.logged(3, "Master replication ID changed to"));
 }
 
 #[test]
 fn replicas_that_arrive_together_share_one_snapshot() {
     // Valkey gets a snapshot of its own, since that may need a version which the others do not load.
-    for (diskless_sync, third, snapshots) in
-        [(true, None, 1), (false, None, 1), (true, Some(super::Dialect::Valkey), 2)]
-    {
+    for (diskless_sync, third, snapshots) in [(true, 0, 1), (false, 0, 1), (true, 2, 2)] {
         let mut world = World::new(6, 4, &FeedConfig { diskless_sync, ..config() });
-        world.dialects[1..].copy_from_slice(&[Some(super::Dialect::Redis), third, None]);
+        for (node, dialect) in world.nodes[1..].iter_mut().zip([1, third, 0]) {
+            node.config.lacks = DIALECTS[dialect];
+        }
         (1..4).for_each(|who| world.follow(who, 0));
         world.run_until_in_sync_with(0);
-        let starts = world.nodes[0].log.iter().filter(|line| line.starts_with("Starting BGSAVE for SYNC"));
+        let starts = world.logs[0].iter().filter(|line| line.starts_with("Starting BGSAVE for SYNC"));
         assert_eq!(starts.count(), snapshots, "diskless_sync {diskless_sync}");
         assert_eq!(world.full_syncs(0), 3);
     }
@@ -334,12 +327,12 @@ fn a_silent_master_is_left_and_a_silent_replica_dropped() {
     world.follow(1, 0);
     world.run_until_in_sync_with(0);
     // Stall the network: nothing arrives any more, and neither side is notified.
-    world.weather.max_delay_ms = 1_000_000;
+    world.max_delay_ms = 1_000_000;
     world.run_for(25_000);
-    assert!(world.nodes[1].logged("MASTER timeout: no data nor PING received..."));
-    assert!(world.nodes[0].logged("Disconnecting timedout replica (streaming sync): 127.0.0.1:2"));
-    assert_ne!(world.nodes[1].link_state(), Some(LinkState::Connected));
-    world.weather.max_delay_ms = 5;
+    assert!(world.logged(1, "MASTER timeout: no data nor PING received..."));
+    assert!(world.logged(0, "Disconnecting timedout replica (streaming sync): 127.0.0.1:2"));
+    assert!(!world.nodes[1].is_linked());
+    world.max_delay_ms = 5;
     world.run_until_in_sync_with(0);
 }
 
@@ -362,14 +355,14 @@ fn an_unused_backlog_is_freed_and_with_it_the_name_of_the_history() {
 #[test]
 fn a_failing_disk_delays_but_does_not_wedge() {
     let mut world = World::new(9, 2, &config());
-    world.nodes[0].broken_disk = true;
+    world.nodes[0].fails_syncs = true;
     world.follow(1, 0);
     world.run_for(10_000);
-    assert!(world.nodes[0].logged("BGSAVE for replication failed"));
-    world.nodes[0].broken_disk = false;
-    world.nodes[1].broken_disk = true;
+    assert!(world.logged(0, "BGSAVE for replication failed"));
+    world.nodes[0].fails_syncs = false;
+    world.nodes[1].fails_syncs = true;
     world.run_for(10_000);
-    world.nodes[1].broken_disk = false;
+    world.nodes[1].fails_syncs = false;
     world.run_until_in_sync_with(0);
 }
 
@@ -451,10 +444,10 @@ fn a_failover_costs_no_full_synchronization() {
     let before = (world.full_syncs(0), world.full_syncs(1));
     world.write(0, 1, 40);
     world.failover(0, Some(1), 0, false).expect("it begins");
-    assert!(!world.nodes[0].takes_writes());
+    assert_eq!(world.writers().count(), 0);
     world.run_for(1_000);
     assert_eq!(world.writers().collect::<Vec<_>>(), [1]);
-    assert!(world.nodes[0].logged("Failover target 127.0.0.1:2 is synced, failing over."));
+    assert!(world.logged(0, "Failover target 127.0.0.1:2 is synced, failing over."));
     world.follow(2, 1);
     world.write(1, 1, 40);
     world.run_until_in_sync_with(1);
@@ -468,7 +461,7 @@ fn a_failover_to_a_replica_that_is_cut_off_is_given_up_or_forced() {
         (1..3).for_each(|who| world.follow(who, 0));
         world.run_until_in_sync_with(0);
         // Stall the network: the replica's acknowledgements no longer arrive, and neither side is notified.
-        world.weather.max_delay_ms = 1_000_000;
+        world.max_delay_ms = 1_000_000;
         world.write(0, 1, 40);
         world.failover(0, Some(1), 500, force).expect("it begins");
         world.run_for(400);
@@ -480,7 +473,7 @@ fn a_failover_to_a_replica_that_is_cut_off_is_given_up_or_forced() {
         if force {
             world.abort_failover(0);
             assert_eq!(world.writers().collect::<Vec<_>>(), [0]);
-            assert!(world.nodes[0].logged("FAILOVER to 127.0.0.1:2 aborted: Failover manually aborted"));
+            assert!(world.logged(0, "FAILOVER to 127.0.0.1:2 aborted: Failover manually aborted"));
         }
     }
 }
@@ -514,7 +507,7 @@ fn a_seed_replays_exactly() {
             world.disturb(&mut master);
             world.run_for(300);
         }
-        world.nodes.iter().map(|node| node.log.clone()).collect::<Vec<_>>()
+        world.logs
     };
     assert_eq!(run(), run());
 }
