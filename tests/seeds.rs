@@ -6,7 +6,7 @@ use redoubt_insync::Mistake;
 use redoubt_planted::Planted;
 use redoubt_sim::campaign::{Campaign, Summary, run_campaign};
 use redoubt_sim::checks::Rule;
-use redoubt_sim::plan::{Flaw, Plan, Scenario, SentinelMistake};
+use redoubt_sim::plan::{Flaw, Plan, ReplicaMistake, Scenario, SentinelMistake};
 use redoubt_sim::run::{Trace, run};
 use redoubt_simkit::seeds::short_or_long;
 
@@ -194,7 +194,7 @@ fn a_sentinel_that_forgets_whom_it_vouched_for_is_found() {
 
 #[test]
 fn a_replica_that_copies_a_master_which_forgot_is_found() {
-    assert_eq!(found(Flaw::CopiesAnyMaster), Rule::LastCopy);
+    assert_eq!(found(Flaw::Replica(ReplicaMistake::CopiesForgetful)), Rule::LastCopy);
 }
 
 #[test]

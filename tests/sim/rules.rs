@@ -77,9 +77,9 @@ fn a_stopped_master_is_replaced_as_fast_and_demoted_when_it_returns() {
     world.run(5 * SECOND);
     world.continue_node(0);
     let back_at = world.now;
-    assert!(world.run_until(30 * SECOND, |w| w.nodes[0].of.is_some()));
+    assert!(world.run_until(30 * SECOND, |w| w.servers[0].of.is_some()));
     assert!(world.now - back_at <= 100 * MS, "nobody knows of a newer configuration");
-    assert_eq!(world.nodes[0].of, Some(node));
+    assert_eq!(world.servers[0].of, Some(node));
     assert!(world.count("+convert-to-slave") >= 1);
 }
 
@@ -100,7 +100,7 @@ fn the_other_replicas_follow_and_the_leader_says_so_in_order() {
     world.kill_node(0);
     assert!(world.run_until(5 * SECOND, |w| w.count("+failover-end") == 1));
     let promoted = world.promotions[0].1;
-    assert!((1..5).filter(|n| *n != promoted).all(|n| world.nodes[n].of == Some(promoted)));
+    assert!((1..5).filter(|n| *n != promoted).all(|n| world.servers[n].of == Some(promoted)));
     let leader = (0..3).find(|s| world.saw(*s, "+elected-leader").is_some()).expect("a leader");
     let history = world.history.as_ref().expect("a history");
     let names: Vec<&str> = history.iter().filter(|p| p.by == leader).map(|p| p.event.as_str()).collect();
@@ -134,8 +134,8 @@ fn the_other_replicas_follow_and_the_leader_says_so_in_order() {
 #[test]
 fn the_replica_with_the_lowest_priority_then_the_most_data_is_chosen() {
     let mut world = settled(4, 3, 180_000);
-    world.nodes[1].priority = 0;
-    world.nodes[2].priority = 50;
+    world.nodes[1].config.priority = 0;
+    world.nodes[2].config.priority = 50;
     world.kill_node(0);
     assert_eq!(promotion(&mut world, 3 * SECOND).1, 2);
 
@@ -144,20 +144,20 @@ fn the_replica_with_the_lowest_priority_then_the_most_data_is_chosen() {
         world.nodes[n].lag = lag;
     }
     world.run(SECOND);
-    world.kill_node(0);
+    world.lose_node(0);
     assert_eq!(promotion(&mut world, 3 * SECOND).1, 3, "what the replicas say after the failure decides");
 }
 
 #[test]
 fn no_good_replica_means_no_failover_until_there_is_one() {
     let mut world = settled(2, 3, 2_000);
-    world.nodes[1].priority = 0;
+    world.nodes[1].config.priority = 0;
     world.run(11 * SECOND);
     world.kill_node(0);
     world.run(10 * SECOND);
     assert!(world.promotions.is_empty());
     assert!(world.count("-failover-abort-no-good-slave") >= 1);
-    world.nodes[1].priority = 100;
+    world.nodes[1].config.priority = 100;
     promotion(&mut world, 20 * SECOND);
 }
 
@@ -184,7 +184,7 @@ fn the_majority_fails_over_and_the_rest_follows_when_it_returns() {
     world.run(60 * SECOND);
     assert_eq!(world.told(0, 0), Some(promoted));
     assert!(world.saw(0, "+config-update-from").is_some());
-    assert_eq!(world.nodes[0].of, Some(promoted));
+    assert_eq!(world.servers[0].of, Some(promoted));
 }
 
 #[test]

@@ -71,10 +71,10 @@ fn every_mixture_with_the_original_fails_over_and_agrees() {
             let plan = Plan { sentinels, down_after_ms: 2_000, ..introduced(seed, 3, 3) };
             let mut world = settled(plan);
             for _ in 0..3 {
-                let master = (0..3).find(|n| world.nodes[*n].of.is_none()).expect("a master");
+                let master = (0..3).find(|n| world.servers[*n].of.is_none()).expect("a master");
                 world.kill_node(master);
                 world.run(12 * SECOND);
-                let new = (0..3).find(|n| world.nodes[*n].of.is_none() && *n != master);
+                let new = (0..3).find(|n| world.servers[*n].of.is_none() && *n != master);
                 assert!(new.is_some(), "seed {seed}, mixture {ours}: nobody took over");
                 world.start_node(master);
                 // redis-sentinel corrects a stray master only after the grace and INFO periods, and waits after a vote.
@@ -142,10 +142,10 @@ fn a_former_master_that_comes_back_takes_no_writes_behind_its_guard() {
         let mut world = settled(Plan { rejoin_guard, ..introduced(3, 3, 3) });
         world.kill_node(0);
         world.run(5 * SECOND);
-        let new = (0..3).find(|n| *n != 0 && world.nodes[*n].of.is_none()).expect("a new master");
-        let lag = world.offset(0).saturating_sub(world.nodes[new].promoted_at);
+        let new = (0..3).find(|n| *n != 0 && world.servers[*n].of.is_none()).expect("a new master");
+        let lag = world.nodes[0].offset().saturating_sub(world.servers[new].promoted_at);
         world.start_node(0);
-        assert_eq!((world.nodes[0].of, world.nodes[0].guarded), (None, rejoin_guard));
+        assert_eq!((world.servers[0].of, world.nodes[0].repl.feed.is_guarded()), (None, rejoin_guard));
         // The master is out of the Sentinels' reach for a moment, but not out of its clients'.
         for s in 0..3 {
             world.routes.cut(s, world.host_of_node(0));
@@ -157,7 +157,7 @@ fn a_former_master_that_comes_back_takes_no_writes_behind_its_guard() {
         }
         world.routes_changed();
         await_agreement(&mut world, 20 * SECOND);
-        assert!(!world.nodes[0].guarded);
+        assert!(!world.nodes[0].repl.feed.is_guarded());
         // Writes that the master had beyond its successor when it died are lost either way; with the guard no more are
         // lost.
         let added = world.lost_writes.saturating_sub(lag);
@@ -170,21 +170,21 @@ fn a_guarded_master_that_nobody_replaced_is_confirmed_and_goes_on() {
     let mut world = settled(Plan { rejoin_guard: true, ..introduced(4, 3, 1) });
     world.kill_node(0);
     world.run(300 * MS);
-    world.start_node(0);
-    assert!(world.nodes[0].guarded);
-    assert!(world.run_until(20 * SECOND, |w| !w.nodes[0].guarded), "a majority stands by it");
-    assert_eq!((world.nodes[0].of, world.checks.failovers), (None, 0));
+    world.start_slowly(0, 0);
+    assert!(world.nodes[0].repl.feed.is_guarded());
+    assert!(world.run_until(20 * SECOND, |w| !w.nodes[0].repl.feed.is_guarded()), "a majority stands by it");
+    assert_eq!((world.servers[0].of, world.checks.failovers), (None, 0));
 }
 
 /// Kills the master and restarts it within down-after, with a snapshot that is older than its replicas' data.
 fn overtaken(plan: Plan) -> (World, u64) {
     let mut world = settled(Plan { rejoin_guard: true, down_after_ms: 5_000, ..plan });
-    world.nodes[0].folder = Folder::Older;
+    world.servers[0].folder = Folder::Older;
     world.kill_node(0);
     world.run(300 * MS);
-    let held = world.offset(1);
+    let held = world.nodes[1].offset();
     world.start_node(0);
-    assert!(world.nodes[0].guarded && world.offset(0) < held);
+    assert!(world.nodes[0].repl.feed.is_guarded() && world.nodes[0].offset() < held);
     (world, held)
 }
 
@@ -195,13 +195,13 @@ fn a_master_that_comes_back_with_less_than_its_replicas_hold_is_replaced_and_fol
             let mut plan = introduced(seed, 3, 3);
             plan.sentinels[..classic].fill(Kind::Classic);
             let (mut world, held) = overtaken(plan);
-            let replaced = |w: &World| (1..3).any(|n| w.nodes[n].of.is_none());
+            let replaced = |w: &World| (1..3).any(|n| w.servers[n].of.is_none());
             assert!(world.run_until(4 * SECOND, replaced), "seed {seed}: nobody took over within down-after");
-            let new = (1..3).find(|n| world.nodes[*n].of.is_none()).expect("a new master");
-            assert!(world.nodes[new].promoted_at >= held.min(world.offset(3 - new)), "seed {seed}");
+            let new = (1..3).find(|n| world.servers[*n].of.is_none()).expect("a new master");
+            assert!(world.servers[new].promoted_at >= held.min(world.nodes[3 - new].offset()), "seed {seed}");
             await_agreement(&mut world, 40 * SECOND);
-            assert_eq!((world.nodes[0].of, world.checks.failovers), (Some(new), 1), "seed {seed}");
-            assert!(world.offset(0) >= held, "seed {seed}: it has the newer writes again");
+            assert_eq!((world.servers[0].of, world.checks.failovers), (Some(new), 1), "seed {seed}");
+            assert!(world.nodes[0].offset() >= held, "seed {seed}: it has the newer writes again");
         }
     }
 }
@@ -211,17 +211,17 @@ fn a_returned_master_waits_for_a_replica_that_holds_more_and_cannot_be_reached()
     let (mut world, held) = overtaken(introduced(1, 3, 2));
     world.stop_node(1);
     world.run(4 * SECOND);
-    assert!(world.nodes[0].guarded, "it is not confirmed at the cost of the newer writes");
+    assert!(world.nodes[0].repl.feed.is_guarded(), "it is not confirmed at the cost of the newer writes");
     world.continue_node(1);
-    assert!(world.run_until(8 * SECOND, |w| w.nodes[1].of.is_none()), "the replica is back and takes over");
+    assert!(world.run_until(8 * SECOND, |w| w.servers[1].of.is_none()), "the replica is back and takes over");
     await_agreement(&mut world, 40 * SECOND);
-    assert!(world.offset(0) >= held);
+    assert!(world.nodes[0].offset() >= held);
 
     // If the replica does not come back, the master resumes serving after failover-timeout.
     let (mut world, _) = overtaken(introduced(1, 3, 2));
     let since = world.now;
     world.kill_node(1);
-    assert!(world.run_until(30 * SECOND, |w| !w.nodes[0].guarded));
+    assert!(world.run_until(30 * SECOND, |w| !w.nodes[0].repl.feed.is_guarded()));
     assert!((10 * SECOND..13 * SECOND).contains(&(world.now - since)), "{}", world.now - since);
 }
 

@@ -44,7 +44,7 @@ impl Agents {
         self.asks_at = world.now + self.rng.random_range(1..longest);
         let m = self.rng.random_range(0..world.plan.masters);
         let group = m * (world.plan.replicas + 1)..(m + 1) * (world.plan.replicas + 1);
-        let masters: Vec<usize> = group.clone().filter(|n| world.nodes[*n].of.is_none()).collect();
+        let masters: Vec<usize> = group.clone().filter(|n| world.servers[*n].of.is_none()).collect();
         let n = match masters.as_slice() {
             [first, ..] if self.rng.random_ratio(2, 3) => *first,
             _ => self.rng.random_range(group),

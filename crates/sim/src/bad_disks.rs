@@ -8,9 +8,10 @@ use rand::{RngExt, SeedableRng};
 use rand_xoshiro::Xoshiro256PlusPlus;
 use redoubt_insync::Sickness;
 use redoubt_insync::plan::PATIENCE_MS;
+use redoubt_simnode::Persistence;
 
 use super::checks::Rule;
-use super::insync::Disk;
+use super::files::Folder;
 use super::node::Life;
 use super::run::await_agreement;
 use super::sick_hosts::{SickHosts, master_of, mend};
@@ -25,9 +26,10 @@ pub(super) fn story(world: &mut World) -> Us {
     let mut faults = BadDisks { rng: Xoshiro256PlusPlus::seed_from_u64(world.plan.seed ^ STREAM) };
     let (mut sick_hosts, mut slowest) = (SickHosts::new(world), await_agreement(world));
     for _ in 0..world.plan.rounds {
-        if world.violation.is_some() || world.promise.is_waived {
+        if world.violation.is_some() {
             break;
         }
+        let rescues = world.records.rescues;
         let is_of_disks = faults.rng.random_ratio(3, 4);
         if is_of_disks {
             faults.round(world)
@@ -35,7 +37,7 @@ pub(super) fn story(world: &mut World) -> Us {
             sick_hosts.round(world)
         }
         slowest = slowest.max(await_agreement(world));
-        if is_of_disks && world.promise.is_waived {
+        if is_of_disks && world.records.rescues > rescues {
             world.violated(Rule::Service, "one bad disk has needed an operator".into());
         }
     }
@@ -56,9 +58,8 @@ impl BadDisks {
             8 | 9 => self.lose_synced_writes(world),
             _ => self.crash_at_some_step(world, master),
         }
-        for store in &mut world.stores {
-            store.set_full(false);
-            store.file.fails_next_sync = false;
+        for node in &mut world.nodes {
+            (node.disk.is_stuck, node.disk.fails_next_sync) = (false, false);
         }
         mend(world);
     }
@@ -74,8 +75,8 @@ impl BadDisks {
         let are_all_down = self.rng.random();
         (0..world.nodes.len()).filter(|n| are_all_down || *n == victim).for_each(|n| world.kill_node(n));
         world.trace(|w| format!("the files of {} are damaged", w.node_name(victim)));
-        world.stores[victim].disk = Disk::Damaged;
-        world.promise.dropped.push(world.stores[victim].copy());
+        world.servers[victim].folder = Folder::Damaged;
+        world.records.dropped.extend(world.nodes[victim].copy());
         if self.rng.random() && world.all_count() {
             // A Sentinel that cannot prove its record has lost its memory.
             let s = self.rng.random_range(0..world.sentinels.len());
@@ -93,17 +94,20 @@ impl BadDisks {
             return;
         }
         let mut nodes = Vec::from_iter(0..world.nodes.len());
+        world.nodes.iter_mut().for_each(|node| node.config.persistence = Persistence::Always);
         nodes.iter().for_each(|n| world.kill_node(*n));
         let liar = self.rng.random_range(0..nodes.len());
         world.trace(|w| format!("all hosts lose their power, and the disk of {} lies", w.node_name(liar)));
         nodes.shuffle(&mut self.rng);
         for &n in &nodes {
-            world.stores[n].disk = Disk::Lying(if n == liar { self.rng.random_range(1..40) } else { 0 });
+            world.servers[n].folder = Folder::Lying(if n == liar { self.rng.random_range(1..40) } else { 0 });
         }
         for &n in &nodes {
             world.start_node(n);
             world.run(self.rng.random_range(0..PATIENCE_MS * MS / 2 / nodes.len() as Us));
         }
+        await_agreement(world);
+        world.nodes.iter_mut().for_each(|node| node.config.persistence = world.plan.persistence);
     }
 
     /// Cuts a master's power while it loses its replicas, while it is alone, or while it gets one back.
@@ -112,13 +116,13 @@ impl BadDisks {
         let step = self.rng.random_range(0..5);
         if step == 0 {
             kill_others(world, master);
-            world.run_until(limit, |w| w.stores[master].member.syncs());
+            world.run_until(limit, |w| w.nodes[master].member().syncs());
             world.run(self.rng.random_range(0..=world.plan.write));
         } else if step == 4 {
             // The replicas answer again while a leader takes up the wish to do without them.
             let others = Vec::from_iter((0..world.nodes.len()).filter(|n| *n != master));
             others.iter().for_each(|n| world.stop_node(*n));
-            let wish = |w: &World| w.stores[master].member.status().wish;
+            let wish = |w: &World| w.nodes[master].member().status().wish;
             world.run_until(limit, |w| wish(w).is_some_and(|wish| wish.set.replicas() == 0));
             world.run(self.rng.random_range(0..=4 * (world.plan.delay.1 + world.plan.write)));
             others.iter().for_each(|n| world.continue_node(*n));
@@ -132,10 +136,10 @@ impl BadDisks {
             world.run(self.rng.random_range(0..=2 * world.plan.write));
         } else if step == 3 {
             world.start_node((master + 1) % world.nodes.len());
-            world.run_until(limit, |w| w.stores[master].member.has_second_copy());
+            world.run_until(limit, |w| w.nodes[master].member().has_second_copy());
             let since = world.now;
             world.execute(master, true);
-            world.run_until(limit, |w| w.promise.written_at > since);
+            world.run_until(limit, |w| w.service.written_at > since);
         }
         crash(world, master);
         self.run_a_while(world);
@@ -146,9 +150,9 @@ impl BadDisks {
         leave_alone(world, master);
         self.run_a_while(world);
         world.trace(|w| format!("the disk of {} is full", w.node_name(master)));
-        world.stores[master].set_full(true);
+        world.nodes[master].disk.is_stuck = true;
         world.execute(master, true);
-        world.stores[master].sickness = Some(Sickness::DiskFull);
+        world.nodes[master].sickness = Some(Sickness::DiskFull);
         self.run_a_while(world);
         world.kill_node(master);
         world.start_node(master);
@@ -159,14 +163,14 @@ impl BadDisks {
     fn fail_sync(&mut self, world: &mut World, master: usize) {
         leave_alone(world, master);
         let limit = world.plan.service_bound();
-        world.stores[master].file.fails_next_sync = true;
-        world.run_until(limit, |w| w.stores[master].file.has_hole());
+        world.nodes[master].disk.fails_next_sync = true;
+        world.run_until(limit, |w| w.nodes[master].disk.has_hole());
         world.trace(|w| format!("a sync of {} has failed", w.node_name(master)));
         if self.rng.random_ratio(3, 4) {
             world.kill_node(master);
             world.start_node(master);
             let since = world.now;
-            world.run_until(limit, |w| w.promise.written_at > since);
+            world.run_until(limit, |w| w.service.written_at > since);
         }
         crash(world, master);
     }
@@ -174,7 +178,7 @@ impl BadDisks {
 
 fn kill_others(world: &mut World, master: usize) {
     for n in 0..world.nodes.len() {
-        if n != master && world.nodes[n].life != Life::Dead {
+        if n != master && world.servers[n].life != Life::Dead {
             world.kill_node(n);
         }
     }

@@ -18,7 +18,7 @@ use redoubt_sentinel::core::StateLine;
 use redoubt_sentinel::core::value::Value;
 
 use super::net::{Command, Host};
-use super::node::Node;
+use super::node::Server;
 use super::plan::Kind;
 use super::time::{MS, SECOND, Us};
 use super::world::World;
@@ -99,9 +99,6 @@ struct Seen {
     /// The replicas that have shown the Sentinel that they hold back against the current master, and when they last
     /// did.
     holders: BTreeMap<usize, Us>,
-    /// What `holders` said of each node when the Sentinel last sent it `SLAVEOF`. A node that was stopped may show its hold
-    /// just before it reads an old order.
-    holders_when_ordered: BTreeMap<usize, Option<Us>>,
     /// The peers whose last answer was that the master is down, and when that answer arrived.
     says_down: BTreeMap<usize, Us>,
     /// The configuration epoch and the master node that the Sentinel last reported.
@@ -206,12 +203,15 @@ impl World {
         {
             let n = to - self.sentinels.len();
             self.critical = Some((s, n));
-            self.promise.order = Order::parse(&String::from_utf8_lossy(order)).map(|order| (s, n, order));
+            self.records.order = Order::parse(&String::from_utf8_lossy(order)).map(|order| (s, n, order));
         }
-        if commands.iter().any(|command| command.first().is_some_and(|word| word == b"SLAVEOF")) {
-            let n = to - self.sentinels.len();
-            let seen = &mut self.checks.seen[s][self.nodes[n].group];
-            seen.holders_when_ordered.insert(n, seen.holders.get(&n).copied());
+        for command in commands {
+            if let [name, host, _] = command.as_slice()
+                && name == b"SLAVEOF"
+                && let Some(of) = self.node_at(&String::from_utf8_lossy(host))
+            {
+                self.check_order_sent(s, to - self.sentinels.len(), of);
+            }
         }
         match commands {
             [command, ..] if command.first().is_some_and(|w| w == b"PUBLISH") => {
@@ -288,7 +288,7 @@ impl World {
     /// Checks a promotion that a Sentinel orders.
     fn check_promotion_sent(&mut self, s: usize, n: usize) {
         self.critical = Some((s, n));
-        let m = self.nodes[n].group;
+        let m = self.servers[n].group;
         let name = self.sentinel_name(s);
         let Some(epoch) = self.checks.seen[s][m].leads_in else {
             return self
@@ -303,18 +303,18 @@ impl World {
 
     /// Records that a replica has shown a Sentinel that it holds back.
     pub(super) fn note_hold_shown(&mut self, s: usize, n: usize) {
-        self.checks.seen[s][self.nodes[n].group].holders.insert(n, self.now);
+        self.checks.seen[s][self.servers[n].group].holders.insert(n, self.now);
     }
 
-    /// Whether a node has shown a Sentinel that it holds back, at or after `since`, and before the Sentinel's last order.
+    /// Whether a node has shown a Sentinel that it holds back, at or after `since`.
     pub(super) fn was_shown_hold(&self, s: usize, n: usize, since: Us) -> bool {
-        let shown = &self.checks.seen[s][self.nodes[n].group].holders_when_ordered;
-        shown.get(&n).is_some_and(|at| *at >= Some(since))
+        let shown = &self.checks.seen[s][self.servers[n].group].holders;
+        shown.get(&n).is_some_and(|at| *at >= since)
     }
 
     /// Records that a node refuses to change its role, so a promotion that was ordered will not happen.
     pub(super) fn check_refused(&mut self, s: usize, n: usize) {
-        let m = self.nodes[n].group;
+        let m = self.servers[n].group;
         if let Some(epoch) = self.checks.seen[s][m].leads_in
             && self.checks.promotions.get(&(m, epoch)) == Some(&n)
         {
@@ -430,13 +430,16 @@ impl World {
         let classic = self.sentinels[s].kind == Kind::Classic;
         let say_down = seen.says_down.values().filter(|at| classic || **at + recent >= self.now).count();
         let agreeing = u32::from(seen.s_down) + say_down as u32;
-        let was_guarded = |n: &Node| n.group == m && (n.guarded || n.guarded_until + 3 * SECOND > self.now);
-        let overtaken = !classic && (!seen.holders.is_empty() || self.nodes.iter().any(was_guarded));
+        let was_guarded = |(node, server): (&redoubt_simnode::Node, &Server)| {
+            server.group == m && (node.repl.feed.is_guarded() || server.guarded_at + 4 * SECOND > self.now)
+        };
+        let overtaken =
+            !classic && (!seen.holders.is_empty() || self.nodes.iter().zip(&self.servers).any(was_guarded));
         // Skip the quorum rule if the nodes have an in-sync set, since such nodes ask for failovers themselves.
         if !seen.asked_for
             && !overtaken
             && !is_stranded
-            && self.stores.is_empty()
+            && self.plan.insync.is_none()
             && (agreeing < self.plan.quorum || !seen.s_down)
         {
             let (quorum, name) = (self.plan.quorum, self.sentinel_name(s));

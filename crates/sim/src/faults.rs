@@ -10,7 +10,6 @@ use redoubt_insync::Sickness;
 
 use super::agents::Agents;
 use super::files::Folder;
-use super::insync::Disk;
 use super::net::Host;
 use super::node::Life;
 use super::plan::{Kind, Scenario};
@@ -28,6 +27,7 @@ enum Cure {
     ReturnNode(usize),
     ObeyAgain(usize),
     HealNode(usize),
+    SyncAgain(usize),
     StartSentinel(usize),
     ContinueSentinel(usize),
     Disk(usize),
@@ -104,14 +104,14 @@ impl Nemesis {
         let (n, s) = (self.some_node(world), self.rng.random_range(0..world.sentinels.len()));
         let span = self.span(0, 20);
         match self.rng.random_range(0..10) {
-            _ if world.nodes[n].life != Life::Running => {}
+            _ if world.servers[n].life != Life::Running => {}
             0 | 1 => world.restart_gently(n),
-            2 if world.stores[n].member.status().set.is_some() && self.rng.random() => {
+            2 if world.nodes[n].member().status().set.is_some() && self.rng.random() => {
                 world.trace(|w| format!("an operator makes {} a replica", w.node_name(n)));
-                world.set_role(n, Some((n + 1) % world.nodes.len()));
+                world.follow(n, (n + 1) % world.nodes.len(), false);
             }
             2 => {
-                world.stores[n].lacks_backlog = true;
+                world.nodes[n].lacks_backlog = true;
                 world.close_links(n);
             }
             3 => {
@@ -139,12 +139,12 @@ impl Nemesis {
             7 => {
                 let sickness = if self.rng.random() { Sickness::DiskHangs } else { Sickness::DiskFails };
                 world.trace(|w| format!("{} is sick: {sickness}", w.node_name(n)));
-                world.stores[n].sickness = Some(sickness);
+                world.nodes[n].sickness = Some(sickness);
                 self.later(world, 2 * span, Cure::HealNode(n));
             }
             8 if world.plan.recovers => {
                 for n in (0..world.nodes.len())
-                    .filter(|n| world.nodes[*n].life == Life::Running)
+                    .filter(|n| world.servers[*n].life == Life::Running)
                     .collect::<Vec<_>>()
                 {
                     world.cut_power(n);
@@ -158,13 +158,12 @@ impl Nemesis {
 
     /// Starts a node. It may come back without its data, as long as another node of the in-sync set still has them.
     fn start_node(&mut self, world: &mut World, n: usize) {
-        let is_safe = |member: &usize| *member != n && world.stores[*member].disk == Disk::Whole;
-        if world.members().iter().any(is_safe) && world.stores[n].disk == Disk::Whole {
-            world.stores[n].disk =
-                [Disk::Whole, Disk::PowerCut, Disk::Older, Disk::Empty][self.rng.random_range(0..4)];
+        if world.members().iter().any(|member| *member != n) {
+            world.servers[n].folder =
+                [Folder::Whole, Folder::PowerCut, Folder::Older, Folder::Empty][self.rng.random_range(0..4)];
         }
-        if world.stores.is_empty() && self.rng.random_ratio(1, 4) {
-            world.nodes[n].folder = self.some_folder(world, n);
+        if world.plan.insync.is_none() && self.rng.random_ratio(1, 4) {
+            world.servers[n].folder = self.some_folder(world, n);
         }
         world.start_node(n);
     }
@@ -173,22 +172,23 @@ impl Nemesis {
     fn some_folder(&mut self, world: &World, n: usize) -> Folder {
         let per_group = world.plan.replicas + 1;
         let sibling = n - n % per_group + self.rng.random_range(0..per_group);
-        let node = &world.nodes[n];
+        let config = &world.nodes[n].config;
         // A master that came back as a replica would leave its deployment without any master.
-        let may_be_clone = node.of_on_disk.is_some() && world.nodes[sibling].of_on_disk != Some(n);
+        let may_be_clone =
+            config.master.is_some() && world.nodes[sibling].config.master.as_ref() != Some(&config.address);
         match self.rng.random_range(0..10) {
             0..3 => Folder::Older,
             3 => Folder::FilesOf(self.rng.random_range(0..world.nodes.len())),
             4 | 5 if may_be_clone => Folder::CloneOf(sibling),
             6 => Folder::Stranger,
-            7 if !node.is_redis => Folder::Restore,
+            7 if !config.is_redis() => Folder::Restore,
             _ => Folder::Empty,
         }
     }
 
     /// Takes a master down for long enough to be replaced.
     fn end_master(&mut self, world: &mut World) {
-        let alive = |n: &usize| world.nodes[*n].of.is_none() && world.nodes[*n].life == Life::Running;
+        let alive = |n: &usize| world.servers[*n].of.is_none() && world.servers[*n].life == Life::Running;
         let masters: Vec<usize> = (0..world.nodes.len()).filter(alive).collect();
         if masters.is_empty() {
             return;
@@ -244,13 +244,13 @@ impl Nemesis {
         let long = self.rng.random_range(1..=3) * world.plan.failover_timeout_ms * MS;
         let node = world.host_of_node(n);
         match self.rng.random_range(0..6) {
-            0 | 1 if world.nodes[n].life == Life::Running => {
+            0 | 1 if world.servers[n].life == Life::Running => {
                 world.stop_node(n);
                 self.later(world, long, Cure::ContinueNode(n));
             }
             2 => self.cut(world, vec![(s, node)], long),
             3 => self.cut(world, vec![(node, s)], long),
-            4 if world.nodes[n].life == Life::Running => {
+            4 if world.servers[n].life == Life::Running => {
                 world.kill_node(n);
                 let span = self.span(1, 40);
                 self.later(world, span, Cure::StartNode(n));
@@ -271,8 +271,10 @@ impl Nemesis {
         }
         // From now on only the Sentinels can stop a replica from holding back, so that Sentinels which fail to do so
         // are found.
-        world.plan.hold_timeout_ms = u64::MAX;
-        world.nodes.iter_mut().for_each(|node| node.fails_next_sync = false);
+        for node in world.nodes.iter_mut().filter(|node| !node.config.is_redis()) {
+            node.config.feed.hold_timeout_ms = u32::MAX.into();
+            node.repl.feed.set_config(node.clock_ms(world.now), node.config.feed.clone());
+        }
         for s in 0..world.sentinels.len() {
             world.sentinels[s].fuse = None;
             if world.sentinels[s].life == Life::Dead {
@@ -285,8 +287,8 @@ impl Nemesis {
 
     fn cure(&mut self, world: &mut World, cure: Cure) {
         match cure {
-            Cure::StartNode(n) if world.nodes[n].life == Life::Dead => self.start_node(world, n),
-            Cure::CutStartShort(n) if world.nodes[n].life == Life::Dead => {
+            Cure::StartNode(n) if world.servers[n].life == Life::Dead => self.start_node(world, n),
+            Cure::CutStartShort(n) if world.servers[n].life == Life::Dead => {
                 self.start_node(world, n);
                 world.run(self.rng.random_range(0..=world.plan.sync / 10));
                 world.kill_node(n);
@@ -298,8 +300,9 @@ impl Nemesis {
                 world.return_node(n);
                 self.start_node(world, n);
             }
-            Cure::ObeyAgain(n) => world.nodes[n].refuses = false,
-            Cure::HealNode(n) => world.stores[n].sickness = None,
+            Cure::ObeyAgain(n) => world.servers[n].refuses = false,
+            Cure::SyncAgain(n) => world.nodes[n].fails_syncs = false,
+            Cure::HealNode(n) => world.nodes[n].sickness = None,
             Cure::StartSentinel(s) if world.sentinels[s].life == Life::Dead => world.start_sentinel(s),
             Cure::ContinueSentinel(s) => world.continue_sentinel(s),
             Cure::Disk(s) => world.cure_disk(s),
@@ -331,7 +334,7 @@ impl Nemesis {
 
     /// Picks a random node, a master more often than not.
     fn some_node(&mut self, world: &World) -> usize {
-        let masters: Vec<usize> = (0..world.nodes.len()).filter(|n| world.nodes[*n].of.is_none()).collect();
+        let masters: Vec<usize> = (0..world.nodes.len()).filter(|n| world.servers[*n].of.is_none()).collect();
         if self.rng.random_ratio(3, 4) && !masters.is_empty() {
             masters[self.rng.random_range(0..masters.len())]
         } else {
@@ -341,12 +344,12 @@ impl Nemesis {
 
     fn node_fault(&mut self, world: &mut World) {
         let n = self.some_node(world);
-        if world.nodes[n].life != Life::Running {
+        if world.servers[n].life != Life::Running {
             return;
         }
-        match self.rng.random_range(0..if world.stores.is_empty() { 22 } else { 17 }) {
+        match self.rng.random_range(0..if world.plan.insync.is_none() { 22 } else { 17 }) {
             0 => {
-                world.nodes[n].refuses = true;
+                world.servers[n].refuses = true;
                 world.trace(|w| format!("{} refuses to change its role", w.node_name(n)));
                 let span = self.span(10, 60);
                 self.later(world, span, Cure::ObeyAgain(n));
@@ -359,8 +362,8 @@ impl Nemesis {
             7..9 | 17..20 => {
                 // The node is down too briefly to be noticed.
                 world.kill_node(n);
-                if world.stores.is_empty() && self.rng.random() {
-                    world.nodes[n].folder = self.some_folder(world, n);
+                if world.plan.insync.is_none() && self.rng.random() {
+                    world.servers[n].folder = self.some_folder(world, n);
                 }
                 let span = self.span(1, 8);
                 self.later(world, span, Cure::StartNode(n));
@@ -372,9 +375,11 @@ impl Nemesis {
             }
             21 => {
                 let replica = self.rng.random_range(0..world.nodes.len());
-                world.nodes[replica].fails_next_sync = true;
-                if world.nodes[replica].of.is_some() && self.rng.random() {
-                    world.resync(replica);
+                world.nodes[replica].fails_syncs = true;
+                let span = self.span(10, 60);
+                self.later(world, span, Cure::SyncAgain(replica));
+                if world.servers[replica].life == Life::Running && self.rng.random() {
+                    world.close_links(replica);
                 }
             }
             9..13 => {
@@ -394,7 +399,7 @@ impl Nemesis {
     fn outage(&mut self, world: &mut World) {
         let stop = self.rng.random_ratio(1, 3);
         for n in 0..world.nodes.len() {
-            if world.nodes[n].of.is_some() || world.nodes[n].life != Life::Running {
+            if world.servers[n].of.is_some() || world.servers[n].life != Life::Running {
                 continue;
             }
             let span = self.span(20, 60);

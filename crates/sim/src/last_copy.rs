@@ -1,229 +1,150 @@
-//! How a model replica synchronises or holds back, and the rule of the last copy.
+//! The rule of the last copy, without an in-sync set: **no node gives up its data for a master that forgot them, or for a
+//! stranger, unless a person said so.**
 //!
-//! A supervised replica whose master was restarted without its writes keeps its data, and tells the master, which then
-//! refuses writes. It gives in when it is told to follow, when the master is confirmed, or after `repl-hold-timeout`.
-//!
-//! The rule: **no node gives up its data for a master that forgot them, or for a stranger, unless a person said so.** It is
-//! checked apart from what the nodes decide. When a master starts, each replica whose writes it really lacks gets a *claim*,
-//! and no node with a claim may copy that master. These are the limits of the rule, at which there is no claim or it ends:
+//! It is checked apart from what the nodes decide. When a master starts, each replica whose writes it really lacks gets a
+//! *claim*, and no node with a claim may copy that master. These are the limits of the rule (docs/last-copy.md), at which
+//! there is no claim or it ends:
 //!
 //! - The replica is a Redis, is empty, may not be promoted, has not heard from a Sentinel of ours, had lost its link before
 //!   the master died, has lost its own files, or was restarted as a master.
+//! - The replica cannot tell the loss from a later history, and has not begun to hold back.
 //! - `repl-hold-timeout` has passed, or Sentinels have waited for the replica before they confirmed the master.
-//! - A person has declared a restore, or Sentinels have promoted that master or another.
-//! - The order to follow comes from a redis-sentinel, or a Sentinel sent it before it saw the replica hold back.
+//! - A person has declared a restore, or Sentinels have promoted that master, or another before the replica held back.
 
-use rand::RngExt;
-use redoubt_insync::replace::{Bond, Master, Overlap, Own, Tenure, Verdict, decide};
+use redoubt_simnode::Data;
 
 use super::checks::Rule;
+use super::files::Folder;
 use super::node::Life;
-use super::plan::{Flaw, Kind};
-use super::replication::RETRY;
+use super::plan::Kind;
 use super::time::{MS, Us};
-use super::world::{Event, World};
+use super::world::World;
+
+/// What a replica has seen of its master.
+#[derive(Debug, Default)]
+pub(super) struct Witness {
+    /// The master to which the node's link was up until that master died, unless the node has synchronised since.
+    lost_master: Option<usize>,
+    claim: Option<Claim>,
+    is_linked: bool,
+    holds_back: bool,
+}
 
 /// A replica's right to keep its data.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Claim {
+struct Claim {
     /// The master that lacks the replica's writes.
     against: usize,
-    /// The time at which the master `against` was started.
+    /// When that master was started.
     since: Us,
+    /// The time from which on `repl-hold-timeout` may have ended the claim.
+    until: Us,
+    /// The replica's process has held back against that master.
+    has_held: bool,
 }
 
 impl World {
-    /// Schedules a replica's next request for its master's stream.
-    pub(super) fn ask_later(&mut self, n: usize, at: Us) {
-        let link = &mut self.nodes[n].link;
-        (link.asks_at, link.ready_at, link.stale) = (at, Us::MAX, true);
-        if self.stores.is_empty() {
-            self.queue.push(at, Event::Replicate(n));
-        }
+    /// Whether a node's process runs and shows that it holds back.
+    pub fn holds_back(&self, n: usize) -> bool {
+        self.nodes[n].repl.hold().is_some() && self.servers[n].life != Life::Dead
     }
 
-    /// Takes the step of a node's replication that is due now, if any.
-    pub(super) fn replicate(&mut self, n: usize) {
-        let node = &self.nodes[n];
-        if node.held_since.is_some_and(|since| self.now >= since.saturating_add(self.hold_timeout())) {
-            self.trace(|w| format!("{} has held back for long enough", w.node_name(n)));
-            self.nodes[n].claim = None;
-            self.end_hold(n);
+    pub(super) fn observe_link(&mut self, n: usize) {
+        let (is_linked, holds_back) = (self.nodes[n].is_linked(), self.holds_back(n));
+        let (of, witness) = (self.servers[n].of, &mut self.servers[n].witness);
+        if is_linked && !witness.is_linked {
+            *witness = Witness::default();
         }
-        let node = &self.nodes[n];
-        let Some(of) = node.of.filter(|_| node.link.flows) else { return };
-        if node.link.asks_at == self.now {
-            self.ask_for_stream(n, of);
-        } else if node.link.ready_at == self.now {
-            self.finish_sync(n, of);
-        }
-    }
-
-    fn hold_timeout(&self) -> Us {
-        self.plan.hold_timeout_ms.saturating_mul(MS)
-    }
-
-    /// Whether replica `n` is allowed to hold back against the master `of`.
-    fn is_custodian(&self, n: usize, of: usize) -> bool {
-        let node = &self.nodes[n];
-        node.files.lost_master == Some(of)
-            && node.files.is_supervised
-            && !node.is_redis
-            && node.priority != 0
-            && self.offset(n) > 0
-    }
-
-    /// What replica `n` decides about its master `of`, whose backlog never runs out.
-    fn verdict_on(&self, n: usize, of: usize) -> Verdict {
-        let is_contained = self.histories.is_known_to_contain(self.place(of), self.place(n));
-        let is_heir = self.is_custodian(n, of) && !self.plan.planted.is(Flaw::CopiesAnyMaster);
-        let own = Own {
-            bond: if is_heir { Bond::Heir } else { Bond::Loose },
-            ..Own::with(if is_contained { Overlap::Contained } else { Overlap::Unrelated })
-        };
-        let master = &self.nodes[of];
-        let tenure = if master.of.is_none() && !master.is_confirmed {
-            let was_seen = self.nodes[n].files.lost_master == Some(of);
-            Tenure::Restarted { was_empty: self.offset(of) == 0, was_seen }
-        } else {
-            Tenure::Settled
-        };
-        decide(&own, &Master { tenure, has_stream: true, ..Master::default() })
-    }
-
-    fn ask_for_stream(&mut self, n: usize, of: usize) {
-        self.nodes[n].link.asks_at = Us::MAX;
-        let (node, master) = (&self.nodes[n], &self.nodes[of]);
-        let is_loading = self.now < node.loading_until.max(master.loading_until);
-        if is_loading || (master.of.is_some() && !self.link_up(of)) {
-            return self.ask_again(n);
-        }
-        let verdict = self.verdict_on(n, of);
-        let can_continue = verdict == Verdict::Continue;
-        if matches!(verdict, Verdict::Refuse(_)) {
-            self.hold_back(n, of);
-            return self.ask_again(n);
-        }
-        self.nodes[n].held_since = None;
-        if self.nodes[of].guarded && !can_continue {
-            return self.ask_again(n);
-        }
-        let ready_at = self.now + self.sync_time();
-        let link = &mut self.nodes[n].link;
-        (link.ready_at, link.is_full_sync) = (ready_at, !can_continue);
-        self.queue.push(ready_at, Event::Replicate(n));
-    }
-
-    fn ask_again(&mut self, n: usize) {
-        let pause = self.rng.random_range(1..RETRY);
-        self.ask_later(n, self.now + pause);
-    }
-
-    fn hold_back(&mut self, n: usize, of: usize) {
-        if self.nodes[n].held_since.is_none() {
-            self.trace(|w| format!("{} holds back against {}", w.node_name(n), w.node_name(of)));
-            self.nodes[n].held_since = Some(self.now);
-            self.checks.holds += 1;
-        }
-        let until = self.nodes[n].held_since.unwrap_or(self.now).saturating_add(self.hold_timeout());
-        let master = &mut self.nodes[of];
-        let is_news = !master.is_redis && master.told_until < Some(until);
-        if is_news {
-            (master.guarded, master.told_until) = (true, Some(until));
-            self.queue.push(until, Event::GuardEnds(of));
-            self.replication_changed();
-        }
-    }
-
-    /// Lets a master take writes again once the time for which a replica told it to wait is over.
-    pub(super) fn end_told_guard(&mut self, n: usize) {
-        let node = &mut self.nodes[n];
-        if node.told_until.take_if(|until| *until <= self.now).is_some() && !node.waits {
-            self.lift_guard(n);
-            self.replication_changed();
-        }
-    }
-
-    /// Ends a replica's hold, because it gives in or changes its role.
-    pub(super) fn end_hold(&mut self, n: usize) {
-        self.nodes[n].held_since = None;
-        self.nodes[n].files.lost_master = None;
-    }
-
-    /// Completes a synchronisation: the replica now has its master's data.
-    fn finish_sync(&mut self, n: usize, of: usize) {
-        let node = &self.nodes[n];
-        let had = (node.files.history, node.link.held);
-        if node.claim.is_some_and(|claim| claim.against == of)
-            && !self.histories.contains(self.place(of), had)
-        {
-            let text = format!(
-                "{} gives up {} bytes for {}, which forgot them",
-                self.node_name(n),
-                had.1,
-                self.node_name(of)
-            );
-            self.violated(Rule::LastCopy, text);
-        }
-        self.end_hold(n);
-        self.nodes[n].claim = None;
-        let fails = std::mem::take(&mut self.nodes[n].fails_next_sync);
-        let history = if fails { self.histories.begin(None) } else { self.nodes[of].files.history };
-        let is_new = std::mem::replace(&mut self.nodes[n].files.history, history) != history;
-        if is_new {
-            self.resync_replicas(n);
-        }
-        if fails {
-            self.trace(|w| format!("{} fails to load the snapshot, and is empty", w.node_name(n)));
-            self.nodes[n].link.held = 0;
-            self.ask_again(n);
+        self.checks.holds += u64::from(holds_back && !witness.holds_back);
+        (witness.is_linked, witness.holds_back) = (is_linked, holds_back);
+        if let Some(claim) = &mut witness.claim {
+            claim.has_held |= holds_back && of == Some(claim.against);
         }
     }
 
     /// Records which replicas are linked to a master that is about to die: they are witnesses of the data that it had.
     pub(super) fn note_witnesses(&mut self, n: usize) {
         for r in 0..self.nodes.len() {
-            if self.nodes[r].of == Some(n) && self.nodes[r].link.flows && self.link_up(r) {
-                self.nodes[r].files.lost_master = Some(n);
+            let flows = self.routes.connects(self.host_of_node(r), self.host_of_node(n))
+                && [r, n].iter().all(|end| self.servers[*end].life == Life::Running);
+            if self.servers[r].of == Some(n) && self.nodes[r].is_linked() && flows {
+                self.servers[r].witness.lost_master = Some(n);
             }
         }
     }
 
-    /// Gives a restarted node's replicas their claims to keep their data, unless an operator has chosen the node's
-    /// data.
-    pub(super) fn note_claims(&mut self, n: usize) {
-        if self.nodes[n].of.is_none() {
-            self.nodes[n].claim = None;
+    /// Gives a restarted master's replicas their claims to keep their data, unless an operator has chosen its data.
+    pub(super) fn note_start(&mut self, n: usize, folder: Folder) {
+        let (of, witness) = (self.servers[n].of, &mut self.servers[n].witness);
+        witness.is_linked = false;
+        if of.is_none() || of != witness.lost_master || folder != Folder::Whole {
+            *witness = Witness::default();
         }
-        if self.nodes[n].of.is_some() || self.nodes[n].is_restored || !self.stores.is_empty() {
+        witness.claim.iter_mut().for_each(|claim| claim.has_held = false);
+        if of.is_some() || folder == Folder::Restore || self.plan.insync.is_some() {
             return self.end_claims(n);
         }
-        for r in 0..self.nodes.len() {
-            if self.is_custodian(r, n) && !self.histories.contains(self.place(n), self.place(r)) {
-                self.nodes[r].claim = Some(Claim { against: n, since: self.now });
+        let data = self.nodes[n].holds();
+        for (replica, server) in self.nodes.iter().zip(&mut self.servers) {
+            let is_heir = server.witness.lost_master == Some(n)
+                && replica.repl.has_sentinels()
+                && !replica.config.is_redis()
+                && replica.config.priority != 0;
+            if is_heir && replica.holds().changes_beyond(&data) > 0 {
+                let until = self.now + replica.config.feed.hold_timeout_ms * MS * 9 / 10;
+                // A hold that has begun ends by its own timeout.
+                let until = server.witness.claim.map_or(until, |claim| claim.until);
+                let has_held = server.witness.claim.is_some_and(|claim| claim.has_held);
+                server.witness.claim = Some(Claim { against: n, since: self.now, until, has_held });
             }
         }
     }
 
     fn end_claims(&mut self, against: usize) {
-        for node in &mut self.nodes {
-            node.claim.take_if(|claim| claim.against == against);
+        for server in &mut self.servers {
+            server.witness.claim.take_if(|claim| claim.against == against);
         }
     }
 
-    /// Records that Sentinel `s` gives a node a master, or promotes it. A promoted replica keeps its claim: it must not
-    /// be demoted again.
-    pub(super) fn note_order(&mut self, s: usize, n: usize, of: Option<usize>) {
-        self.end_hold(n);
+    fn claim_against(&self, n: usize, master: usize) -> Option<Claim> {
+        self.servers[n].witness.claim.filter(|claim| claim.against == master && self.now < claim.until)
+    }
+
+    /// Checks a replica that gives up the data that it `had` for those of its master.
+    pub(super) fn check_last_copy(&mut self, n: usize, had: &Data, by: &Data) {
+        let Some(of) = self.servers[n].of else { return };
+        let Some(claim) = self.claim_against(n, of) else { return };
+        let lost = had.changes_beyond(by);
+        if lost > 0 && (claim.has_held || self.nodes[of].shows_loss(&self.nodes[n], had, by)) {
+            let text = format!(
+                "{} gives up {lost} writes for {}, which forgot them",
+                self.node_name(n),
+                self.node_name(of)
+            );
+            self.violated(Rule::LastCopy, text);
+        }
+        self.servers[n].witness.claim = None;
+    }
+
+    /// Checks that a Sentinel of ours sends no node to a master against which it has seen that node hold back. A node of
+    /// the last release would obey.
+    pub(super) fn check_order_sent(&mut self, s: usize, n: usize, of: usize) {
+        let knows_better = |claim: Claim| self.was_shown_hold(s, n, claim.since);
+        if self.sentinels[s].kind == Kind::Redoubt && self.claim_against(n, of).is_some_and(knows_better) {
+            let text =
+                format!("{} sends {} to a master that forgot", self.sentinel_name(s), self.node_name(n));
+            self.violated(Rule::LastCopy, text);
+        }
+    }
+
+    /// Records that a Sentinel gives a node a master, or promotes it.
+    pub(super) fn note_order(&mut self, n: usize, of: Option<usize>) {
         self.end_claims(n);
-        let Some(of) = of else { return };
-        let knows_better = |claim: &Claim| {
-            claim.against == of
-                && self.sentinels[s].kind == Kind::Redoubt
-                && self.was_shown_hold(s, n, claim.since)
-                && self.now - claim.since < self.hold_timeout()
-        };
-        self.nodes[n].claim = self.nodes[n].claim.filter(knows_better);
+        let server = &mut self.servers[n];
+        if server.of != of {
+            server.witness.lost_master = None;
+            server.witness.claim.take_if(|claim| !claim.has_held);
+        }
     }
 
     /// Records that a Sentinel confirms a master. That ends the replicas' claims only if they were given time to
@@ -232,14 +153,9 @@ impl World {
         let least = (3 * self.plan.timers.ping_period).min(self.plan.failover_timeout_ms) * MS * 9 / 10;
         let is_early =
             |claim: &Claim| self.now < claim.since + least && self.checks.clock_jumped_at < claim.since;
-        let mut claims = self.nodes.iter().filter_map(|node| node.claim);
+        let mut claims = self.servers.iter().filter_map(|server| server.witness.claim);
         if !claims.any(|claim| claim.against == n && is_early(&claim)) {
             self.end_claims(n);
         }
-    }
-
-    /// Whether a node's process runs and shows that it holds back.
-    pub fn holds_back(&self, n: usize) -> bool {
-        self.nodes[n].held_since.is_some() && self.nodes[n].life != Life::Dead
     }
 }

@@ -6,11 +6,11 @@
 
 use rand::RngExt;
 use rand::seq::SliceRandom;
-use redoubt_insync::{CopyId, Member, Terms};
 use redoubt_sentinel::core::StateLine;
+use redoubt_simnode::Damage;
 
 use super::checks::Rule;
-use super::insync::Disk;
+use super::files::Folder;
 use super::net::Host;
 use super::node::NODE_PORT;
 use super::run::await_agreement;
@@ -19,7 +19,8 @@ use super::world::World;
 
 /// Tells the story. Returns the longest time that the members needed to agree.
 pub(super) fn story(world: &mut World) -> Us {
-    (world.plan.introduced, world.plan.rejoin_guard) = (false, false);
+    world.plan.introduced = false;
+    world.nodes.iter_mut().for_each(|node| node.config.rejoin_guard = false);
     world.plan.quorum = world.plan.quorum.min(world.sentinels.len() as u32 / 2 + 1);
     world.plan.lets_minority_elect = world.plan.quorum <= world.sentinels.len() as u32 / 2;
     let hosts = Vec::from_iter(0..world.sentinels.len() + world.nodes.len());
@@ -33,7 +34,7 @@ pub(super) fn story(world: &mut World) -> Us {
             slowest = slowest.max(await_agreement(world));
         }
     }
-    if world.promise.is_waived {
+    if world.records.rescues > 0 {
         world.violated(Rule::Kept, "the loss of one volume has needed an operator".into());
     }
     if world.violation.is_none() {
@@ -43,21 +44,13 @@ pub(super) fn story(world: &mut World) -> Us {
 }
 
 impl World {
-    /// Whether a node reports `insync_blank`.
-    pub(super) fn is_blank(&self, n: usize) -> bool {
-        let has_loaded = self.now >= self.nodes[n].loading_until;
-        self.stores.get(n).is_some_and(|store| {
-            has_loaded && store.offset() == 0 && store.settings.is_on() && !store.member.is_on()
-        })
-    }
-
     /// Ends these members at once, and starts them on empty volumes, in any order and with any pauses.
     fn replace_volumes(&mut self, hosts: &[Host]) {
         let mut hosts = hosts.to_vec();
         for &host in &hosts {
             if let Some(n) = host.checked_sub(self.sentinels.len()) {
                 self.kill_node(n);
-                (self.stores[n].disk, self.nodes[n].of_on_disk) = (Disk::Empty, None);
+                (self.servers[n].folder, self.nodes[n].config.master) = (Folder::Empty, None);
             } else {
                 self.lose_file(host);
                 self.sentinels[host].disk = self.declaration(host);
@@ -100,17 +93,19 @@ impl World {
         }
         if let Some(n) = node.filter(|_| !keeps_running && self.rng.random()) {
             // Only the data are left, as when somebody has copied them onto a new volume.
-            let store = &mut self.stores[n];
-            store.member = Member::new(0, CopyId(self.rng.random()), true, store.settings, Terms::default());
-            self.nodes[n].of_on_disk = None;
+            self.nodes[n].disk.suffer(Damage::NoMemory);
+            self.nodes[n].config.master = None;
         }
         // A second deployment would count its epochs from the beginning, and its own rules are not the subject here.
-        self.promise.forget_records();
-        let held = node.map(|n| self.stores[n].offset());
+        self.records.all.clear();
+        self.promise.is_over = true;
+        let held = node.map(|n| self.nodes[n].holds().changes.len());
         self.replace_volumes(&hosts);
         let is_broken = |world: &World| {
-            let serves = |n: usize| Some(n) != node && world.stores[n].member.is_serving();
-            (0..world.nodes.len()).any(serves) || node.map(|n| world.stores[n].offset()) < held
+            let serves = |n: usize| {
+                Some(n) != node && world.nodes[n].is_running() && world.nodes[n].member().is_serving()
+            };
+            (0..world.nodes.len()).any(serves) || node.map(|n| world.nodes[n].holds().changes.len()) < held
         };
         let long = self.plan.service_bound() + 5 * self.plan.timers.publish_period * MS;
         self.run_until(long, is_broken);

@@ -397,7 +397,7 @@ impl World {
                 self.resend(key, Way::Back);
             }
         }
-        self.replication_changed();
+        (0..self.nodes.len()).for_each(|n| self.queue.push(self.now, Event::Work(n)));
     }
 
     fn resend(&mut self, key: ConnKey, way: Way) {

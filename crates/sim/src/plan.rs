@@ -4,8 +4,10 @@ use rand::{RngExt, SeedableRng};
 use rand_xoshiro::Xoshiro256PlusPlus;
 use redoubt_insync::{Mistake, Settings, Site};
 use redoubt_planted::Planted;
+pub use redoubt_replication::mistakes::Mistake as ReplicaMistake;
 pub use redoubt_sentinel::core::mistakes::Mistake as SentinelMistake;
 use redoubt_sentinel::core::timers::{LEADER_TIMEOUT_MS, Ms, Timers};
+use redoubt_simnode::Persistence;
 
 use super::time::{MS, SECOND, Us};
 
@@ -85,8 +87,8 @@ pub enum Flaw {
     Sentinel(SentinelMistake),
     /// A mistake in the nodes of an in-sync set.
     Node(Mistake),
-    /// A mistake in nodes without an in-sync set: a replica copies any node that answers at its master's address.
-    CopiesAnyMaster,
+    /// A mistake in the nodes' replication.
+    Replica(ReplicaMistake),
 }
 
 /// The parameters of one simulation run.
@@ -146,10 +148,12 @@ pub struct Plan {
     pub rounds: u32,
     /// The deliberate mistake of this run.
     pub planted: Planted<Flaw>,
-    /// The in-sync settings of the nodes. If they are set, the nodes hold data.
+    /// The in-sync settings of the nodes.
     pub insync: Option<Settings>,
     /// `recover-after-power-cut` of the master.
     pub recovers: bool,
+    /// The files of the nodes.
+    pub persistence: Persistence,
     /// `sync-when-alone` of the nodes.
     pub syncs_alone: bool,
     /// The nodes that the stream reaches so late that their master takes a long lease.
@@ -202,6 +206,7 @@ impl Plan {
             planted: Planted::default(),
             insync: None,
             recovers: false,
+            persistence: Persistence::EverySecond,
             syncs_alone: false,
             far_nodes: Vec::new(),
             zones: 0,
@@ -276,14 +281,19 @@ impl Plan {
                 | Scenario::LostVolumes
                 | Scenario::BadDisks
         ) {
-            let (target, min) = (rng.random_range(1..=3), u32::from(rng.random_ratio(1, 5)));
+            // Each setting is mostly the one that `redoubtctl init` writes.
+            let (target, min) = (*pick(&mut rng, &[1, 1, 1, 2, 3]), u32::from(rng.random_ratio(1, 5)));
+            plan.syncs_alone = scenario == Scenario::BadDisks || rng.random_ratio(2, 3);
+            if scenario != Scenario::BadDisks && rng.random_ratio(1, 8) {
+                plan.persistence = Persistence::Always;
+            }
             let max_unacknowledged_ms =
                 if scenario == Scenario::BoundedLoss { *pick(&mut rng, &[20, 100, 1000]) } else { 0 };
             plan.insync = Some(Settings { target, min, max_unacknowledged_ms, ..Settings::default() });
-            (plan.masters, plan.replicas) = (1, *pick(&mut rng, &[1, 1, 2, 2, 4]));
+            (plan.masters, plan.replicas) = (1, *pick(&mut rng, &[1, 2, 2, 2, 4]));
             // Limit the lag: a replica that is always late never joins the in-sync set.
             plan.lag = plan.lag.min(plan.down_after_ms.min(2000) * MS / 10);
-            (plan.recovers, plan.zones) = (rng.random(), rng.random_range(0..=3));
+            (plan.recovers, plan.zones) = (rng.random_ratio(2, 3), rng.random_range(0..=3));
             if scenario == Scenario::InSync && plan.zones > 1 && seed % 3 == 2 {
                 plan.min_zones = 2;
             }
@@ -305,7 +315,6 @@ impl Plan {
             plan.redis_nodes = (0..plan.nodes()).filter(|_| rng.random()).collect();
         }
         plan.hold_timeout_ms /= scale;
-        plan.syncs_alone = scenario == Scenario::BadDisks || (scenario == Scenario::InSync && rng.random());
         plan
     }
 

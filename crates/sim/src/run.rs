@@ -108,6 +108,9 @@ fn story(world: &mut World, scenario: Scenario) -> Us {
     }
     nemesis.peace(world);
     let agreed_in = await_agreement(world);
+    if world.records.rescues > 0 {
+        return agreed_in.max(after_loss(world, &mut nemesis));
+    }
     // No late message or timer may undo the agreement.
     if world.violation.is_none() && world.plan.seed.is_multiple_of(4) {
         world.run(world.plan.agreement_bound() / 4);
@@ -120,10 +123,21 @@ fn story(world: &mut World, scenario: Scenario) -> Us {
     agreed_in
 }
 
+/// Lets faults go on after a person has accepted a loss. Returns the time from their end until all agreed.
+pub(super) fn after_loss(world: &mut World, nemesis: &mut Nemesis) -> Us {
+    for _ in 0..4 {
+        if world.violation.is_none() {
+            nemesis.round(world, Scenario::InSync);
+        }
+    }
+    nemesis.peace(world);
+    await_agreement(world)
+}
+
 /// Lets the Sentinels connect to all instances and learn the nodes' roles.
 fn settle(world: &mut World) {
     world.run(4 * world.plan.down_after_ms * MS + 20 * world.plan.delay.1);
-    if !world.stores.is_empty() {
+    if world.plan.insync.is_some() {
         world.run_until(world.plan.agreement_bound(), |w| w.all_count() && w.members().len() > 1);
     }
 }

@@ -495,6 +495,11 @@ impl World {
         let client = EXTERNAL | self.clients;
         let argv = words.iter().map(|w| w.as_bytes().to_vec()).collect();
         self.input(s, Input::Command { client: ClientId(client), argv, protocol: self.protocol });
+        if words.contains(&"ACCEPT-LOSS")
+            && self.replies.get(&client).is_none_or(|reply| reply.error_text().is_none())
+        {
+            self.records.allowed = Some(redoubt_simnode::Exception::AcceptedLoss);
+        }
         client
     }
 

@@ -44,7 +44,7 @@ impl World {
         let [_, subcommand, host, ..] = command else { return None };
         let about_master = subcommand.eq_ignore_ascii_case(b"is-master-down-by-addr");
         let node = self.node_at(std::str::from_utf8(host).ok().filter(|_| about_master)?)?;
-        Some(self.nodes[node].group)
+        Some(self.servers[node].group)
     }
 
     pub(super) fn reply(&mut self, s: usize, client: ClientId, bytes: &[u8]) {

@@ -15,7 +15,7 @@ use redoubt_insync::Sickness;
 
 use super::brain::Brain;
 use super::checks::Rule;
-use super::insync::Disk;
+use super::files::Folder;
 use super::net::Host;
 use super::node::Life;
 use super::time::{MS, Us};
@@ -90,7 +90,7 @@ impl SickHosts {
                 }
                 world.routes_changed();
             }
-            (_, Some(n)) if world.nodes[n].life == Life::Running => self.break_node(world, n),
+            (_, Some(n)) if world.servers[n].life == Life::Running => self.break_node(world, n),
             (_, None) if world.sentinels[host].life == Life::Running => self.break_sentinel(world, host),
             _ => {}
         }
@@ -105,9 +105,9 @@ impl SickHosts {
             kind => {
                 let sickness = if self.rng.random() { Sickness::DiskHangs } else { Sickness::DiskFails };
                 world.trace(|w| format!("{} is sick: {sickness}", w.node_name(n)));
-                world.stores[n].sickness = Some(sickness);
+                world.nodes[n].sickness = Some(sickness);
                 // Some nodes are too sick to take orders.
-                world.nodes[n].refuses = kind == 4;
+                world.servers[n].refuses = kind == 4;
             }
         }
     }
@@ -170,30 +170,30 @@ impl SickHosts {
     /// master then wakes up to a read.
     fn quick_succession(&mut self, world: &mut World) {
         let Some(first) = master_of(world) else { return };
-        world.promise.only_reads = vec![first];
+        world.service.only_reads = vec![first];
         world.run(self.some_time(world, 1));
         world.stop_node(first);
         world.reject_sentinels(world.host_of_node(first));
         let (limit, since) = (world.plan.service_bound(), world.now);
         let successor =
-            |w: &World| (0..w.nodes.len()).find(|n| *n != first && w.stores[*n].member.is_serving());
+            |w: &World| (0..w.nodes.len()).find(|n| *n != first && w.nodes[*n].member().is_serving());
         world.run_until(limit, |w| successor(w).is_some());
         if let Some(second) = successor(world).filter(|_| self.rng.random_ratio(3, 4)) {
             world.run(self.rng.random_range(0..=10 * (world.plan.delay.1 + world.plan.lag)));
             if world.members().iter().any(|n| ![first, second].contains(n)) {
                 world.kill_node(second);
-                world.stores[second].disk = Disk::Empty;
+                world.servers[second].folder = Folder::Empty;
                 world.start_node(second);
             }
         }
-        world.run_until(limit, |w| w.promise.written_at > since && w.promise.written_by != first);
+        world.run_until(limit, |w| w.service.written_at > since && w.service.written_by != first);
         world.continue_node(first);
         world.execute(first, false);
     }
 }
 
 pub(super) fn master_of(world: &World) -> Option<usize> {
-    world.stores.iter().position(|store| store.member.is_serving())
+    world.nodes.iter().position(|node| node.member().is_serving())
 }
 
 /// Requires that each Sentinel reaches the master again after the last round, since this one is to spare such routes.
@@ -212,13 +212,13 @@ fn await_reconnection(world: &mut World) {
 fn expect_service(world: &mut World, voters: &[Host], since: Us, failovers: u64) {
     let (from, bound) = (world.now, world.plan.service_bound());
     let serves = |w: &World| {
-        let host = w.host_of_node(w.promise.written_by);
+        let host = w.host_of_node(w.service.written_by);
         let reaches = |s: &Host| w.routes.connects(*s, host);
         // Only a quorum below the majority can lack all voters. The operator has then let a minority choose the master.
         let has_quorum = (0..w.sentinels.len()).filter(reaches).count() >= w.plan.quorum as usize;
         let was_chosen = has_quorum && w.checks.failovers > failovers;
         let is_reached = !w.rejecting.contains(&host) && (voters.iter().any(reaches) || was_chosen);
-        w.promise.written_at > from && is_reached
+        w.service.written_at > from && is_reached
     };
     if !world.run_until((since + bound).saturating_sub(from), serves) {
         world.violated(Rule::Service, format!("no write for {} ms", bound / MS));
@@ -230,7 +230,7 @@ pub(super) fn mend(world: &mut World) {
     world.trace(|_| "all is mended".into());
     world.partition(&[]);
     world.rejecting.clear();
-    world.promise.only_reads.clear();
+    world.service.only_reads.clear();
     for s in 0..world.sentinels.len() {
         world.cure_disk(s);
         world.continue_sentinel(s);
@@ -239,9 +239,9 @@ pub(super) fn mend(world: &mut World) {
         }
     }
     for n in 0..world.nodes.len() {
-        (world.stores[n].sickness, world.nodes[n].refuses) = (None, false);
+        (world.nodes[n].sickness, world.servers[n].refuses) = (None, false);
         world.continue_node(n);
-        if world.nodes[n].life == Life::Dead {
+        if world.servers[n].life == Life::Dead {
             world.return_node(n);
             world.start_node(n);
         }

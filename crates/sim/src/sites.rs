@@ -3,6 +3,7 @@
 //! An operator switches sites amid the faults of a storm, as `redoubtctl switch-site` does, and no reply may leave the one
 //! history. Then the line is cut. The serving site has to go on by itself, also through a failover, and the standby must not.
 //! At last the operator may force a takeover, after which the old site has to follow, and to keep the writes that only it has.
+//! The promise then holds anew, amid further faults.
 
 use rand::RngExt;
 use redoubt_insync::Settings;
@@ -12,7 +13,7 @@ use super::faults::Nemesis;
 use super::net::Host;
 use super::node::{Life, NODE_PORT};
 use super::plan::{Scenario, site};
-use super::run::await_agreement;
+use super::run::{after_loss, await_agreement};
 use super::time::{MS, SECOND, Us};
 use super::world::World;
 
@@ -25,7 +26,7 @@ impl World {
     /// Whether a host is at the site that the newest record names, if that names one.
     pub(super) fn serves_at(&self, host: Host) -> bool {
         let own = site(self.plan.site_of(host));
-        !self.promise.newest().is_some_and(|record| record.settings.serving.leaves_out(own))
+        !self.records.newest().is_some_and(|record| record.settings.serving.leaves_out(own))
     }
 
     /// The routes between the sites.
@@ -37,18 +38,18 @@ impl World {
 
     /// The running node that serves the newest record of all that do.
     fn serving_master(&self) -> Option<usize> {
-        let serves = |n: &usize| self.nodes[*n].life == Life::Running && self.stores[*n].member.is_serving();
-        (0..self.stores.len()).filter(serves).max_by_key(|n| self.stores[*n].member.terms().epoch)
+        let serves =
+            |n: &usize| self.servers[*n].life == Life::Running && self.nodes[*n].member().is_serving();
+        (0..self.nodes.len()).filter(serves).max_by_key(|n| self.nodes[*n].member().terms().epoch)
     }
 
     /// `CONFIG SET serving-site` on the master.
     pub fn name_serving_site(&mut self, number: usize) {
         let Some(n) = self.serving_master() else { return };
         self.trace(|w| format!("an operator tells {} that {} serves", w.node_name(n), site(number)));
-        let store = &mut self.stores[n];
-        store.settings = Settings { serving: site(number), ..store.settings };
-        store.member.configure(store.settings);
-        self.settle_store(n);
+        let node = &mut self.nodes[n];
+        node.configure(Settings { serving: site(number), ..node.config.insync });
+        self.work(n);
     }
 
     /// Asks a master outside of the serving site to hand over to a member there, if it has one.
@@ -77,13 +78,12 @@ impl World {
         // A reply that is on its way already does not count.
         self.run(self.plan.down_after_ms * MS / 4);
         let since = self.now;
-        self.run_until(bound, |w| w.promise.written_by_site[number] > since)
+        self.run_until(bound, |w| w.service.written_by_site[number] > since)
     }
 
     /// Has the Sentinels of a site go on without the others. Returns whether the site acknowledges writes.
     pub fn force_takeover(&mut self, number: usize) -> bool {
         self.trace(|_| format!("an operator forces {} to take over", site(number)));
-        self.promise.is_waived = true;
         (0..4).any(|attempt| {
             self.command(3 * number + attempt % 3, &["SENTINEL", "FAILOVER", "m0", "ACCEPT-LOSS"]);
             self.site_writes(number, 6 * SECOND)
@@ -110,7 +110,7 @@ impl World {
             self.require(goes_on, "the serving site does not fail over without the line");
             self.start_node(master);
         }
-        self.require(self.promise.written_by_site[1 - serving] < since, "the standby acknowledges a write");
+        self.require(self.service.written_by_site[1 - serving] < since, "the standby acknowledges a write");
     }
 
     /// The standby takes over, while the serving site is cut off or dead. That site then returns, and has to follow.
@@ -165,7 +165,8 @@ pub(super) fn story(world: &mut World) -> Us {
     let Some(master) = world.serving_master().filter(|_| world.violation.is_none()) else { return agreed_in };
     world.lose_line(master);
     if world.violation.is_none() && world.rng.random() {
-        return agreed_in.max(world.lose_site(world.site_of_node(master)));
+        let agreed_in = agreed_in.max(world.lose_site(world.site_of_node(master)));
+        return agreed_in.max(after_loss(world, &mut nemesis));
     }
     world.partition(&[]);
     agreed_in.max(await_agreement(world))

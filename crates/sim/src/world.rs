@@ -12,15 +12,15 @@ use rand_xoshiro::Xoshiro256PlusPlus;
 use redoubt_sentinel::core::Input;
 use redoubt_simkit::network::Routes;
 use redoubt_simkit::queue::Queue;
+use redoubt_simnode::{Node, Promise};
 use redoubt_wire::resp::reply::Protocol;
 use redoubt_wire::resp::value::Value;
 
 use super::checks::{Checks, Rule, Violation};
-use super::files::Histories;
-use super::insync::{Promise, Store};
 use super::net::{Command, ConnKey, Conns, Host, Way};
-use super::node::{Life, Node};
+use super::node::{Life, Server, Service};
 use super::plan::Plan;
+use super::records::Records;
 use super::sentinel::Sentinel;
 use super::time::{Clock, MS, SECOND, Us};
 
@@ -35,14 +35,10 @@ pub(super) enum Event {
     Watch(super::silent_hosts::Watch),
     /// A Sentinel's disk write ends.
     Written { sentinel: usize, life: u32 },
-    /// A node with a store runs its timers and clients.
+    /// A node's clients send their commands.
     Tick(usize),
-    /// A node receives another node's message.
+    /// A node has a packet or a timer to handle.
     Work(usize),
-    /// A replica without a store asks for its master's stream, or has synchronised.
-    Replicate(usize),
-    /// The time for which a replica told this master to wait may be over.
-    GuardEnds(usize),
     /// The name server answers.
     LookedUp { sentinel: usize, life: u32, host: String, node: Option<usize> },
 }
@@ -69,10 +65,12 @@ pub struct World {
     pub plan: Plan,
     /// The data nodes; the first of each group began as its master.
     pub nodes: Vec<Node>,
-    /// The nodes' data, if the plan has an in-sync set.
-    pub stores: Vec<Store>,
+    /// The state of each node's process, and what the rules have noted about it.
+    pub servers: Vec<Server>,
     /// The checker of the replies that the nodes' clients got.
     pub promise: Promise,
+    pub service: Service,
+    pub records: Records,
     /// The Sentinels.
     pub sentinels: Vec<Sentinel>,
     /// Which routes are open. Call [`World::routes_changed`] after a change.
@@ -93,7 +91,7 @@ pub struct World {
     pub checks: Checks,
     /// The replicas that were made masters, with the time.
     pub promotions: Vec<(Us, usize)>,
-    /// Bytes of writes that were acknowledged and that no master has any more, since the node which
+    /// The writes that were acknowledged and that no master has any more, since the node which
     /// took them became the replica of one that was promoted without them.
     pub lost_writes: u64,
     /// The first rule that was broken.
@@ -101,7 +99,6 @@ pub struct World {
     /// The Sentinel that has just sent a promotion, and the node that it promotes: the moment at which a fault would
     /// hurt most.
     pub critical: Option<(usize, usize)>,
-    pub(super) histories: Histories,
     pub(super) conns: Conns,
     /// The connections that each process has accepted.
     pub(super) accepted: Vec<Vec<ConnKey>>,
@@ -115,31 +112,22 @@ pub struct World {
 const BEGIN: Us = 3600 * SECOND;
 
 impl World {
-    /// Creates the deployment of a plan, with everything just started.
+    /// Creates the deployment of a plan. Its nodes run, and its Sentinels do not yet.
     pub fn new(plan: Plan) -> World {
         let mut rng = Xoshiro256PlusPlus::seed_from_u64(plan.seed);
         let hosts = plan.sentinels.len() + plan.nodes();
-        let per_group = plan.replicas + 1;
-        let nodes = (0..plan.nodes())
-            .map(|n| {
-                let group = n / per_group;
-                let of = (n % per_group != 0).then_some(group * per_group);
-                let mut node = Node::new(group, of, rng.random_range(0..=plan.lag), n as u64 + 1);
-                node.is_redis = plan.redis_nodes.contains(&n);
-                if plan.far_nodes.contains(&n) {
-                    node.lag = plan.down_after_ms.min(2000) * MS / 10;
-                }
-                node
-            })
-            .collect();
+        // Without a set, the replicas have followed their masters for a while. With one, they need the Sentinels for that.
+        let warm_up = if plan.insync.is_some() { 0 } else { 2 * SECOND + 2 * plan.sync };
         let clocks: Vec<Clock> =
             plan.sentinels.iter().map(|_| Clock::new(BEGIN, rng.random_range(-200..=200))).collect();
         let sentinels = plan.sentinels.iter().zip(clocks).map(|(kind, clock)| Sentinel::new(*kind, clock));
         let mut world = World {
-            now: BEGIN,
+            now: BEGIN - warm_up,
             sentinels: sentinels.collect(),
-            nodes,
-            stores: Vec::new(),
+            nodes: Vec::new(),
+            servers: Vec::new(),
+            service: Service::default(),
+            records: Records::default(),
             promise: Promise::default(),
             routes: Routes::default(),
             rejecting: Vec::new(),
@@ -153,7 +141,6 @@ impl World {
             lost_writes: 0,
             violation: None,
             critical: None,
-            histories: Histories::new(plan.masters),
             conns: Conns::default(),
             accepted: vec![Vec::new(); hosts],
             queue: Queue::default(),
@@ -166,8 +153,8 @@ impl World {
             let digit = |_| char::from_digit(world.rng.random_range(0..16), 16);
             world.sentinels[s].id = (0..40).filter_map(digit).collect();
         }
-        world.make_stores();
-        world.replication_changed();
+        world.make_nodes();
+        world.run(warm_up);
         world
     }
 
@@ -219,8 +206,6 @@ impl World {
         match event {
             Event::Tick(n) => self.tick(n),
             Event::Work(n) => self.work(n),
-            Event::Replicate(n) => self.replicate(n),
-            Event::GuardEnds(n) => self.end_told_guard(n),
             Event::Syn(key) => self.syn(key),
             Event::Watch(watch) => self.look_at_host(watch),
             Event::Deliver(key, way) => self.deliver(key, way),
@@ -239,7 +224,7 @@ impl World {
     pub(super) fn runs(&self, host: Host) -> bool {
         match self.sentinels.get(host) {
             Some(sentinel) => sentinel.runs(),
-            None => self.nodes[host - self.sentinels.len()].life == Life::Running,
+            None => self.servers[host - self.sentinels.len()].life == Life::Running,
         }
     }
 
@@ -247,7 +232,7 @@ impl World {
     pub(super) fn listens(&self, host: Host) -> bool {
         let life = match self.sentinels.get(host) {
             Some(sentinel) => sentinel.life,
-            None => self.nodes[host - self.sentinels.len()].life,
+            None => self.servers[host - self.sentinels.len()].life,
         };
         life != Life::Dead
     }
@@ -384,18 +369,20 @@ impl World {
         let per_group = self.plan.replicas + 1;
         for m in 0..self.plan.masters {
             let group = m * per_group..(m + 1) * per_group;
-            let masters: Vec<usize> = group.clone().filter(|n| self.nodes[*n].of.is_none()).collect();
+            let masters: Vec<usize> = group.clone().filter(|n| self.servers[*n].of.is_none()).collect();
             let [master] = masters.as_slice() else {
                 return Err(format!("m{m} has the masters {masters:?}"));
             };
             self.serves(*master)?;
-            if self.nodes[*master].guarded {
+            if self.nodes[*master].repl.feed.is_guarded() {
                 return Err(format!("m{m}: node {master} waits to be confirmed"));
             }
-            let astray = |n: &usize| n != master && (self.nodes[*n].of != Some(*master) || !self.link_up(*n));
+            let astray = |n: &usize| {
+                n != master && (self.servers[*n].of != Some(*master) || !self.nodes[*n].is_linked())
+            };
             if let Some(n) = group.clone().find(astray) {
-                let of = self.nodes[n].of;
-                return Err(format!("m{m}: node {n} follows {of:?}, link up: {}", self.link_up(n)));
+                let of = self.servers[n].of;
+                return Err(format!("m{m}: node {n} follows {of:?}, link up: {}", self.nodes[n].is_linked()));
             }
             for s in 0..self.sentinels.len() {
                 let told = self.told(s, m);
@@ -405,6 +392,7 @@ impl World {
                 }
             }
         }
+        self.records.allowed = None;
         Ok(())
     }
 }

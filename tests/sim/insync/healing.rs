@@ -8,6 +8,7 @@ pub(super) fn as_init() -> Plan {
         down_after_ms: 3000,
         down_on_refused_ms: 50,
         recovers: true,
+        syncs_alone: true,
         delay: (50, 300),
         write: 2 * MS,
         ..plan(3, 1)
@@ -23,9 +24,9 @@ pub(super) fn member_and_spare(w: &World) -> (usize, usize) {
 pub(super) fn outage(w: &mut World, fault: impl FnOnce(&mut World)) -> Us {
     fault(w);
     let began = w.now;
-    while w.promise.written_at < began + 5 * MS && w.now < began + 60 * SECOND && w.violation.is_none() {
+    while w.service.written_at < began + 5 * MS && w.now < began + 60 * SECOND && w.violation.is_none() {
         for n in 0..w.nodes.len() {
-            if w.nodes[n].life == Life::Running {
+            if w.servers[n].life == Life::Running {
                 w.execute(n, true);
             }
         }
@@ -106,7 +107,7 @@ fn a_sick_master_keeps_a_replica_to_which_the_sentinels_are_still_reconnecting()
         cut(w, w.host_of_node(B), &[0, 1, 2]);
         w.run(5 * SECOND);
         cut_nodes(w, A, B);
-        w.stores[A].sickness = Some(Sickness::DiskFails);
+        w.nodes[A].sickness = Some(Sickness::DiskFails);
         w.run(1500 * MS);
         w.routes.heal_all();
         cut_nodes(w, A, B);
@@ -142,11 +143,11 @@ fn the_wish_that_brought_a_replica_in_is_no_consent_to_drop_it() {
 #[test]
 fn a_cut_off_master_keeps_a_replica_that_was_sick_until_now() {
     tell(Plan { replicas: 1, ..as_init() }, &[], |w| {
-        w.stores[B].sickness = Some(Sickness::DiskFails);
+        w.nodes[B].sickness = Some(Sickness::DiskFails);
         w.run(12 * SECOND);
         cut(w, w.host_of_node(A), &[1, 2, w.host_of_node(B)]);
         w.run(1500 * MS);
-        w.stores[B].sickness = None;
+        w.nodes[B].sickness = None;
         takes_over(w, B);
     });
 }
@@ -157,7 +158,7 @@ fn a_sick_master_does_not_drop_its_healthy_replica_in_favour_of_one_that_hangs()
         cut_nodes(w, A, B);
         w.run(300 * MS);
         w.stop_node(C);
-        w.stores[A].sickness = Some(Sickness::DiskHangs);
+        w.nodes[A].sickness = Some(Sickness::DiskHangs);
         takes_over(w, B);
     });
 }
@@ -175,7 +176,7 @@ fn a_master_that_most_sentinels_reach_drops_the_replica_that_it_has_lost() {
 fn a_sick_master_hands_over_at_once() {
     for sickness in [Sickness::DiskHangs, Sickness::DiskFails] {
         tell(as_init(), &[], |w| {
-            let took = outage(w, |w| w.stores[A].sickness = Some(sickness));
+            let took = outage(w, |w| w.nodes[A].sickness = Some(sickness));
             expect(w, took < 300 * MS && w.promise.uncommitted == 0);
             until(w, |w| w.members() == [B, C]);
         });
@@ -186,7 +187,7 @@ fn a_sick_master_hands_over_at_once() {
 fn a_master_that_is_too_sick_to_hand_over_is_replaced_like_a_silent_one() {
     tell(as_init(), &[], |w| {
         let (member, _) = member_and_spare(w);
-        (w.stores[A].sickness, w.nodes[A].refuses) = (Some(Sickness::DiskHangs), true);
+        (w.nodes[A].sickness, w.servers[A].refuses) = (Some(Sickness::DiskHangs), true);
         takes_over(w, member);
     });
 }
@@ -195,7 +196,7 @@ fn a_master_that_is_too_sick_to_hand_over_is_replaced_like_a_silent_one() {
 fn nothing_moves_while_all_disks_are_full() {
     tell(as_init(), &[], |w| {
         let members = w.members();
-        w.stores.iter_mut().for_each(|store| store.sickness = Some(Sickness::DiskFails));
+        w.nodes.iter_mut().for_each(|node| node.sickness = Some(Sickness::DiskFails));
         w.run(20 * SECOND);
         expect(w, w.members() == members && w.count("+try-failover") == 0 && w.count("+odown") == 0);
     });
@@ -206,10 +207,10 @@ fn a_sick_replica_with_the_last_copy_passes_it_on() {
     tell(as_init(), &[], |w| {
         let (member, spare) = member_and_spare(w);
         w.kill_node(spare);
-        w.stores[member].sickness = Some(Sickness::DiskFails);
+        w.nodes[member].sickness = Some(Sickness::DiskFails);
         w.run(5 * SECOND);
         w.kill_node(A);
-        w.stores[spare].disk = Disk::Empty;
+        w.servers[spare].folder = Folder::Empty;
         w.start_node(spare);
         takes_over(w, spare);
     });
@@ -242,7 +243,7 @@ fn a_failover_ends_although_every_sync_takes_seconds() {
     }
 }
 
-fn cut_all_power(w: &mut World) {
+pub(super) fn cut_all_power(w: &mut World) {
     (0..3).for_each(|s| w.crash_sentinel(s));
     (0..w.nodes.len()).for_each(|n| w.cut_power(n));
     w.partition(&[]);
@@ -253,8 +254,8 @@ fn cut_all_power(w: &mut World) {
 fn after_a_power_cut_the_sentinels_wait_for_the_whole_set_but_not_for_a_spare() {
     tell(as_init(), &[(Flaw::Sentinel(SentinelMistake::RecoversTooEarly), Rule::Fullest)], |w| {
         let (member, spare) = member_and_spare(w);
-        w.stores[A].disk = Disk::Older;
         cut_all_power(w);
+        w.fill_folder(A, Folder::Older);
         [member, spare].into_iter().for_each(|n| w.start_node(n));
         w.run(20 * SECOND);
         says(w, 0, "INSYNC m0", "If 10.0.0.0:6379 can come back with");
@@ -262,7 +263,6 @@ fn after_a_power_cut_the_sentinels_wait_for_the_whole_set_but_not_for_a_spare() 
         w.run(20 * SECOND);
         expect(w, w.members().is_empty());
         says(w, 0, "INSYNC m0", "ACCEPT-LOSS");
-        w.promise.is_waived = true;
         say(w, 0, "FAILOVER m0 ACCEPT-LOSS");
     });
     tell(as_init(), &[], |w| {
@@ -299,7 +299,7 @@ fn a_replaced_master_with_a_higher_offset_is_not_the_fullest_copy() {
         cut_all_power(w);
         (0..3).for_each(|n| w.start_node(n));
         writes_go_on(w);
-        expect(w, w.promise.written_by != A);
+        expect(w, w.service.written_by != A);
     });
 }
 
@@ -319,13 +319,13 @@ fn a_former_master_that_has_kept_its_copy_may_be_the_fullest_after_a_power_cut()
 fn a_power_cut_overwrites_no_fuller_copy_on_a_node_that_may_not_be_the_master() {
     tell(as_init(), &[], |w| {
         let (member, spare) = member_and_spare(w);
-        w.nodes[spare].priority = 0;
+        w.nodes[spare].config.priority = 0;
         w.run(5 * SECOND);
         [A, member].into_iter().for_each(|n| w.cut_power(n));
         [A, member].into_iter().for_each(|n| w.start_node(n));
         w.run(20 * SECOND);
         says(w, 0, "INSYNC m0", "replica-priority 0");
-        w.nodes[spare].priority = 100;
+        w.nodes[spare].config.priority = 100;
         takes_over(w, spare);
     });
 }

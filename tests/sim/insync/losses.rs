@@ -6,7 +6,7 @@ use super::*;
 fn a_master_that_restarted_empty_does_not_speak_for_its_address() {
     tell(pair(), &[(Flaw::Node(Mistake::ServesUntold), Rule::Fresh)], |w| {
         cut(w, w.host_of_node(A), &[0, 1, 2]);
-        restart(w, A, Disk::Empty);
+        restart(w, A, Folder::Empty);
         takes_over(w, B);
     });
 }
@@ -14,9 +14,10 @@ fn a_master_that_restarted_empty_does_not_speak_for_its_address() {
 #[test]
 fn a_member_that_dropped_its_data_for_a_full_sync_is_not_promoted() {
     tell(pair(), &[(Flaw::Node(Mistake::KeepsItsId), Rule::Kept)], |w| {
-        w.stores[A].lacks_backlog = true;
+        w.nodes[A].lacks_backlog = true;
         w.close_links(B);
-        until(w, |w| w.offset(B) == 0);
+        until(w, |w| w.nodes[B].data.is_empty());
+        w.nodes[B].fails_syncs = true;
         w.kill_node(A);
         nothing_is_acknowledged(w);
     });
@@ -30,7 +31,7 @@ fn an_order_does_not_reach_another_copy_at_the_same_address() {
         w.routes.set_slow(w.host_of_node(B), 150 * MS);
         until_asked(w);
         w.routes.set_slow(w.host_of_node(B), 0);
-        w.drop_data(B);
+        w.nodes[B].drop_data(w.now);
         w.close_links(B);
         w.kill_node(A);
         nothing_is_acknowledged(w);
@@ -41,19 +42,20 @@ fn an_order_does_not_reach_another_copy_at_the_same_address() {
 fn a_replica_that_restarted_empty_is_not_promoted() {
     tell(pair(), &[(Flaw::Sentinel(SentinelMistake::PromotesOutsider), Rule::Kept)], |w| {
         w.kill_node(A);
-        restart(w, B, Disk::Empty);
+        restart(w, B, Folder::Empty);
         nothing_is_acknowledged(w);
     });
 }
 
 #[test]
 fn a_start_that_is_cut_short_does_not_bring_a_lost_copy_back() {
-    tell(pair(), &[(Flaw::Node(Mistake::EndsClaimLate), Rule::Kept)], |w| {
+    let plan = Plan { persistence: Persistence::Always, ..pair() };
+    tell(plan, &[(Flaw::Node(Mistake::EndsClaimLate), Rule::Kept)], |w| {
         [A, B].into_iter().for_each(|n| w.kill_node(n));
-        w.stores[A].disk = Disk::Moved;
+        w.servers[A].folder = Folder::Moved;
         w.start_slowly(A, SECOND);
         w.run(100 * MS);
-        restart(w, A, Disk::Whole);
+        restart(w, A, Folder::Whole);
         nothing_is_acknowledged(w);
     });
 }
@@ -64,7 +66,7 @@ fn no_loss_is_advised_or_accepted_while_members_load() {
         let members = w.members();
         let spare = (0..3).find(|n| !members.contains(n)).unwrap();
         (0..3).for_each(|n| w.kill_node(n));
-        restart(w, spare, Disk::Empty);
+        restart(w, spare, Folder::Empty);
         members.iter().for_each(|n| w.start_slowly(*n, 8 * SECOND));
         nothing_is_acknowledged(w);
         for s in 0..3 {
@@ -80,7 +82,7 @@ fn no_loss_is_advised_or_accepted_while_members_load() {
 fn a_loss_that_was_accepted_waits_for_a_member_that_begins_to_load() {
     tell(pair(), &[], |w| {
         w.kill_node(A);
-        restart(w, B, Disk::Empty);
+        restart(w, B, Folder::Empty);
         nothing_is_acknowledged(w);
         w.start_slowly(A, 2 * SECOND);
         // The Sentinel does not know yet that node A has started.
@@ -171,7 +173,7 @@ fn a_newcomer_has_caught_up_only_with_all_that_its_master_holds() {
         w.kill_node(A);
         takes_over(w, B);
         w.nodes[A].lag = 220 * MS;
-        restart(w, A, Disk::Empty);
+        restart(w, A, Folder::Empty);
         for _ in 0..3 {
             until(w, |w| w.members() == [A, B]);
             w.stop_node(A);
@@ -263,9 +265,9 @@ fn a_classic_sentinel_that_leads_promotes_nobody() {
 #[test]
 fn what_was_read_from_a_replica_is_not_lost_to_a_better_priority() {
     tell(plan(3, 2), &[], |w| {
-        w.nodes[C].priority = 1;
+        w.nodes[C].config.priority = 1;
         cut_nodes(w, A, C);
-        until(w, |w| w.offset(B) > w.offset(C) + 1);
+        until(w, |w| w.nodes[B].offset() > w.nodes[C].offset() + 1);
         w.kill_node(A);
         takes_over(w, B);
     });
@@ -275,8 +277,8 @@ fn what_was_read_from_a_replica_is_not_lost_to_a_better_priority() {
 fn the_settings_outlive_the_master() {
     tell(pair(), &[], |w| {
         w.kill_node(A);
-        w.stores[B].settings = target(0);
-        restart(w, B, Disk::Whole);
+        w.nodes[B].config.insync = target(0);
+        restart(w, B, Folder::Whole);
         takes_over(w, B);
         heal(w);
         expect(w, w.members() == [A, B]);
@@ -298,7 +300,7 @@ fn a_master_that_is_being_voted_out_changes_no_set() {
     tell(pair(), &[], |w| {
         w.partition(&[w.host_of_node(A)]);
         until_asked(w);
-        expect(w, w.stores[A].member.status().wish.is_some());
+        expect(w, w.nodes[A].member().status().wish.is_some());
         w.partition(&[]);
         takes_over(w, B);
     });
@@ -324,11 +326,11 @@ fn a_branch_with_the_larger_offset_does_not_win() {
         w.partition(&[w.host_of_node(A)]);
         until(w, |w| w.members() == [B, C]);
         w.run(100 * MS);
-        let (new, other) = if w.nodes[B].of.is_none() { (B, C) } else { (C, B) };
+        let (new, other) = if w.servers[B].of.is_none() { (B, C) } else { (C, B) };
         writes_go_on(w);
         w.kill_node(new);
         w.partition(&[]);
-        expect(w, w.offset(A) > w.offset(other));
+        expect(w, w.nodes[A].offset() > w.nodes[other].offset());
         takes_over(w, other);
     });
 }
@@ -347,9 +349,7 @@ fn a_master_that_returns_after_an_accepted_loss_does_not_take_its_writes_for_una
     tell(pair(), &[(Flaw::Node(Mistake::OverlooksLoss), Rule::Kept)], |w| {
         leave_out(w, B);
         w.kill_node(A);
-        w.stores[A].disk = Disk::Whole;
         nothing_is_acknowledged(w);
-        w.promise.is_waived = true;
         says(w, 0, "FAILOVER m0 ACCEPT-LOSS", "OK");
         takes_over(w, B);
     });
@@ -362,21 +362,21 @@ fn a_write_stays_with_the_newest_set_when_an_outsider_drops_it_for_a_master_that
         says(w, 0, "FAILOVER m0 COORDINATED TO 10.0.0.1 6379", "OK");
         until_asked(w);
         until(w, |w| {
-            w.promise.order.as_ref().is_some_and(|(.., order)| matches!(order.step, Step::Tell { .. }))
+            w.records.order.as_ref().is_some_and(|(.., order)| matches!(order.step, Step::Tell { .. }))
         });
         w.stop_node(B);
-        until(w, |w| w.stores[C].offset().min(w.stores[D].offset()) > w.stores[B].offset() + 10);
+        until(w, |w| [C, D].iter().all(|n| w.nodes[*n].data.changes_beyond(&w.nodes[B].data) > 3));
 
         // The majority makes C the master, which tells its clients of the writes that B lacks.
         w.kill_node(A);
         w.partition(&[2, w.host_of_node(B), w.host_of_node(D)]);
         takes_over(w, C);
-        let (known, copy) = (w.known_part(D), w.stores[D].member.copy());
+        let (known, copy) = (w.known_part(D), w.nodes[D].member().copy());
         expect(w, known > w.known_part(B));
 
         // B reads its order at last, and the Sentinel beside it sends D there.
         w.continue_node(B);
-        until(w, |w| w.stores[D].member.copy() != copy);
+        until(w, |w| w.nodes[D].member().copy() != copy);
         expect(w, w.known_part(D) < known && w.known_part(C) >= known && w.members() == [C]);
     });
 }

@@ -21,11 +21,12 @@ mod zones;
 use redoubt_insync::{Mistake, Settings, Sickness, State, Step};
 use redoubt_planted::Planted;
 use redoubt_sim::checks::Rule;
-use redoubt_sim::insync::Disk;
+use redoubt_sim::files::Folder;
 use redoubt_sim::node::Life;
-use redoubt_sim::plan::{Flaw, Kind, Plan, SentinelMistake};
+use redoubt_sim::plan::{Flaw, Kind, Plan, ReplicaMistake, SentinelMistake};
 use redoubt_sim::time::{MS, SECOND, Us};
 use redoubt_sim::world::World;
+use redoubt_simnode::{Exception, Persistence};
 
 /// The indices of the nodes; A begins as the master. The hosts of the Sentinels are 0, 1 and 2.
 const A: usize = 0;
@@ -59,7 +60,7 @@ fn tell(plan: Plan, flaws: &[(Flaw, Rule)], story: impl Fn(&mut World)) {
         let mut world = begun(Plan { planted: Planted::new(flaw.map(|f| f.0)), ..plan.clone() });
         heal(&mut world);
         world.run(1500 * MS);
-        (world.promise.longest_pause, world.history) = (0, Some(Vec::new()));
+        (world.service.longest_pause, world.history) = (0, Some(Vec::new()));
         story(&mut world);
         heal(&mut world);
         assert_eq!(
@@ -79,7 +80,7 @@ fn expect(w: &World, holds: bool) {
         holds || is_flawed,
         "at {} ms, longest pause {} ms, {:?}",
         w.age() / MS,
-        w.promise.longest_pause / MS,
+        w.service.longest_pause / MS,
         w.violation
     );
 }
@@ -95,7 +96,7 @@ fn until(w: &mut World, done: impl Fn(&World) -> bool) {
 fn heal(w: &mut World) {
     w.partition(&[]);
     w.rejecting.clear();
-    w.promise.only_reads.clear();
+    w.service.only_reads.clear();
     for s in 0..w.sentinels.len() {
         w.cure_disk(s);
         if w.sentinels[s].life == Life::Dead {
@@ -103,8 +104,8 @@ fn heal(w: &mut World) {
         }
     }
     for n in 0..w.nodes.len() {
-        (w.stores[n].sickness, w.nodes[n].refuses) = (None, false);
-        if w.nodes[n].life == Life::Dead { w.start_node(n) } else { w.continue_node(n) }
+        (w.nodes[n].sickness, w.nodes[n].fails_syncs, w.servers[n].refuses) = (None, false, false);
+        if w.servers[n].life == Life::Dead { w.start_node(n) } else { w.continue_node(n) }
     }
     let agrees = (0..600).any(|_| {
         w.run(50 * MS);
@@ -125,14 +126,14 @@ fn cut_nodes(w: &mut World, one: usize, other: usize) {
     cut(w, w.host_of_node(one), &[w.host_of_node(other)]);
 }
 
-fn restart(w: &mut World, n: usize, disk: Disk) {
+fn restart(w: &mut World, n: usize, folder: Folder) {
     w.kill_node(n);
-    w.stores[n].disk = disk;
+    w.servers[n].folder = folder;
     w.start_node(n);
 }
 
 fn state(w: &World, n: usize) -> State {
-    w.stores[n].member.status().state
+    w.nodes[n].member().status().state
 }
 
 #[track_caller]
@@ -144,20 +145,20 @@ fn takes_over(w: &mut World, n: usize) {
 #[track_caller]
 fn writes_go_on(w: &mut World) {
     let since = w.now + 20 * MS;
-    until(w, |w| w.promise.written_at > since);
+    until(w, |w| w.service.written_at > since);
 }
 
 #[track_caller]
 fn nothing_is_acknowledged(w: &mut World) {
     let since = w.now + 20 * MS;
     w.run(3 * SECOND);
-    expect(w, w.promise.written_at < since);
+    expect(w, w.service.written_at < since);
 }
 
 #[track_caller]
 fn paused_at_most(w: &mut World, limit: Us) {
     writes_go_on(w);
-    expect(w, w.promise.longest_pause <= limit);
+    expect(w, w.service.longest_pause <= limit);
 }
 
 /// Cuts node `n` off from node A, which then acknowledges writes without it.
@@ -170,9 +171,9 @@ fn leave_out(w: &mut World, n: usize) {
 /// Waits until a leader's `ask` order to a new master is in flight. Returns the leader.
 #[track_caller]
 fn until_asked(w: &mut World) -> usize {
-    w.promise.order = None;
-    until(w, |w| w.promise.order.as_ref().is_some_and(|(.., order)| matches!(order.step, Step::Ask(..))));
-    w.promise.order.as_ref().map_or(0, |(leader, ..)| *leader)
+    w.records.order = None;
+    until(w, |w| w.records.order.as_ref().is_some_and(|(.., order)| matches!(order.step, Step::Ask(..))));
+    w.records.order.as_ref().map_or(0, |(leader, ..)| *leader)
 }
 
 /// The text of a Sentinel's reply to `SENTINEL <line>`.

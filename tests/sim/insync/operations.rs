@@ -41,19 +41,20 @@ fn sentinels_that_have_not_met_make_one_first_record() {
         w.start_sentinel(s);
         w.run(700 * MS);
     }
-    until(w, |w| w.promise.newest().is_some());
-    assert_eq!(w.promise.newest().unwrap().seats.len(), 3);
+    until(w, |w| w.records.newest().is_some());
+    assert_eq!(w.records.newest().unwrap().seats.len(), 3);
     heal(w);
 }
 
 #[test]
 fn the_mode_does_not_start_with_a_master_that_came_back_with_less() {
-    tell(plan(2, 0), &[], |w| {
+    // A replica that holds back would take over by itself.
+    tell(Plan { hold_timeout_ms: 0, ..plan(2, 0) }, &[], |w| {
         says(w, 0, "FAILOVER m0 ACCEPT-LOSS", "has no in-sync set");
         says(w, 0, "INSYNC m0", "CONFIG SET target-sync-replicas 1 on the master 10.0.0.0:6379");
-        until(w, |w| w.offset(A) == w.offset(B));
-        w.stores[A].settings = target(1);
-        restart(w, A, Disk::Older);
+        until(w, |w| w.nodes[A].offset() == w.nodes[B].offset());
+        w.nodes[A].config.insync = target(1);
+        restart(w, A, Folder::Older);
         nothing_is_acknowledged(w);
         says(w, 0, "INSYNC m0", "holds more than the master");
         says(w, 0, "FAILOVER m0 ACCEPT-LOSS", "OK");
@@ -67,7 +68,7 @@ fn sentinels_that_have_all_lost_their_files_do_not_start_over() {
         tell(pair(), &[], |w| {
             (0..3).for_each(|s| w.lose_file(s));
             if master_restarts {
-                restart(w, A, Disk::Empty);
+                restart(w, A, Folder::Empty);
             }
             w.start();
             w.run(4 * SECOND);
@@ -113,17 +114,16 @@ fn a_dead_sentinel_is_struck_when_all_others_were_reset_and_counts_again_when_it
 #[test]
 fn the_mode_ends_and_starts_again_although_a_sentinel_and_a_replica_missed_its_end() {
     tell(pair(), &[], |w| {
-        w.promise.is_waived = true;
         w.crash_sentinel(2);
         cut_nodes(w, A, B);
-        w.stores[A].member.configure(target(0));
+        w.nodes[A].configure(target(0));
         until(w, |w| state(w, A) == State::Off);
         w.kill_node(A);
         w.start_sentinel(2);
-        until(w, |w| w.nodes[B].of.is_none() && state(w, B) == State::Off);
+        until(w, |w| w.servers[B].of.is_none() && state(w, B) == State::Off);
         heal(w);
         says(w, 2, "INSYNC m0", "state off");
-        w.stores[B].member.configure(target(1));
+        w.nodes[B].configure(target(1));
         until(w, |w| w.members() == [A, B]);
     });
 }
@@ -133,15 +133,15 @@ fn planned_restarts_in_quick_succession_take_one_election_each_and_lose_nothing(
     for (nodes, replicas_in_set) in [(2, 0), (3, 0), (2, 1), (3, 1), (3, 2)] {
         tell(plan(nodes, replicas_in_set), &[], |w| {
             for _ in 0..10 {
-                let master = w.nodes.iter().position(|node| node.of.is_none()).unwrap();
+                let master = w.servers.iter().position(|server| server.of.is_none()).unwrap();
                 w.restart_gently(master);
                 assert!(
-                    w.run_until(200 * MS, |w| w.nodes[master].of.is_some()),
+                    w.run_until(200 * MS, |w| w.servers[master].of.is_some()),
                     "{nodes} nodes, {replicas_in_set}"
                 );
                 heal(w);
             }
-            assert_eq!((w.count("+elected-leader"), w.promise.uncommitted), (10, 0));
+            assert_eq!((w.count("+elected-leader"), w.promise.uncommitted, w.lost_writes), (10, 0, 0));
         });
     }
 }
@@ -150,11 +150,11 @@ fn planned_restarts_in_quick_succession_take_one_election_each_and_lose_nothing(
 fn a_handover_that_failed_is_tried_again() {
     for replicas_in_set in [0, 1] {
         tell(plan(2, replicas_in_set), &[], |w| {
-            w.nodes[B].refuses = true;
+            w.servers[B].refuses = true;
             w.restart_gently(A);
             w.run(SECOND);
-            w.nodes[B].refuses = false;
-            assert!(w.run_until(2 * SECOND, |w| w.nodes[A].of == Some(B)));
+            w.servers[B].refuses = false;
+            assert!(w.run_until(2 * SECOND, |w| w.servers[A].of == Some(B)));
         });
     }
 }
@@ -162,14 +162,13 @@ fn a_handover_that_failed_is_tried_again() {
 #[test]
 fn after_a_tie_of_the_two_that_are_left_one_stands_again_at_once() {
     tell(plan(2, 0), &[], |w| {
-        w.promise.is_waived = true;
         w.crash_sentinel(2);
         w.kill_node(A);
         // The first candidate's request arrives only after the second has stood.
         w.routes.set_slow(0, 40 * MS);
         until(w, |w| w.count("+try-failover") == 2);
         w.routes.set_slow(0, 0);
-        assert!(w.run_until(200 * MS, |w| w.nodes[B].of.is_none()));
+        assert!(w.run_until(200 * MS, |w| w.servers[B].of.is_none()));
     });
 }
 
@@ -177,10 +176,10 @@ fn after_a_tie_of_the_two_that_are_left_one_stands_again_at_once() {
 fn a_member_that_refuses_is_passed_over() {
     for (refuser, other) in [(B, C), (C, B)] {
         tell(plan(3, 2), &[], |w| {
-            w.nodes[refuser].refuses = true;
+            w.servers[refuser].refuses = true;
             w.kill_node(A);
             takes_over(w, other);
-            w.nodes[refuser].refuses = false;
+            w.servers[refuser].refuses = false;
         });
     }
 }
@@ -188,7 +187,7 @@ fn a_member_that_refuses_is_passed_over() {
 #[test]
 fn a_handover_that_keeps_failing_is_tried_after_growing_pauses() {
     tell(pair(), &[], |w| {
-        w.nodes[B].refuses = true;
+        w.servers[B].refuses = true;
         says(w, 0, "FAILOVER m0", "OK");
         w.run(8 * SECOND);
         assert!((3..=7).contains(&w.count("+elected-leader")), "{}", w.count("+elected-leader"));
@@ -231,8 +230,8 @@ fn a_handover_waits_for_a_slow_promotion_and_takes_back_one_that_is_too_slow() {
             w.stop_node(B);
             w.run(takes);
             w.continue_node(B);
-            assert_eq!(w.nodes[B].of.unwrap_or(B), master);
-            assert!(w.run_until(SECOND, |w| w.nodes[A].of == Some(B)));
+            assert_eq!(w.servers[B].of.unwrap_or(B), master);
+            assert!(w.run_until(SECOND, |w| w.servers[A].of == Some(B)));
         });
     }
 }
@@ -241,7 +240,7 @@ fn a_handover_waits_for_a_slow_promotion_and_takes_back_one_that_is_too_slow() {
 fn a_master_that_leaves_takes_a_spare_in_where_its_successor_needs_one() {
     tell(Plan { insync: Some(Settings { min: 1, ..target(1) }), ..plan(3, 1) }, &[], |w| {
         w.restart_gently(A);
-        until(w, |w| w.nodes[A].of.is_some());
+        until(w, |w| w.servers[A].of.is_some());
         heal(w);
         assert_eq!((w.count("+insync-alone"), w.members()), (0, vec![B, C]));
     });
@@ -262,8 +261,7 @@ fn a_new_sentinel_that_was_given_a_replica_names_the_master_of_the_record() {
 #[test]
 fn a_majority_finishes_an_end_of_the_mode_that_was_never_told() {
     tell(pair(), &[], |w| {
-        w.promise.is_waived = true;
-        w.stores[A].member.configure(target(0));
+        w.nodes[A].configure(target(0));
         until(w, |w| w.members().is_empty());
         w.crash_sentinel((0..3).min_by_key(|s| &w.sentinels[*s].id).unwrap());
         until(w, |w| state(w, A) == State::Off);
@@ -279,8 +277,7 @@ fn info_tells_of_a_set_that_is_blocked() {
     };
     tell(pair(), &[], |w| {
         status(w, "ok");
-        w.promise.is_waived = true;
-        [A, B].into_iter().for_each(|n| restart(w, n, Disk::Older));
+        [A, B].into_iter().for_each(|n| restart(w, n, Folder::Older));
         nothing_is_acknowledged(w);
         status(w, "blocked");
         says(w, 0, "FAILOVER m0 ACCEPT-LOSS", "OK");
@@ -294,17 +291,16 @@ fn a_restored_master_begins_the_set_anew_although_members_are_in_reach() {
     for nodes in [2, 3] {
         tell(plan(nodes, 1), &[], |w| {
             w.kill_node(A);
-            w.stores[A].disk = Disk::Backup;
+            w.servers[A].folder = Folder::Restore;
             w.start_slowly(A, 3 * SECOND);
             takes_over(w, A);
             heal(w);
-            expect(w, w.nodes[A].of.is_none());
+            expect(w, w.servers[A].of.is_none());
             // The guarantee of no lost writes holds again, and the restore counts only once.
-            w.promise.is_waived = false;
             w.partition(&[w.host_of_node(A)]);
             until(w, |w| !w.members().contains(&A));
             heal(w);
-            expect(w, w.nodes[A].of.is_some());
+            expect(w, w.servers[A].of.is_some());
         });
     }
 }
@@ -314,9 +310,8 @@ fn a_restore_on_a_master_that_was_replaced_meanwhile_costs_no_write() {
     tell(pair(), &[], |w| {
         w.kill_node(A);
         takes_over(w, B);
-        restart(w, A, Disk::Backup);
-        w.promise.is_waived = false;
+        restart(w, A, Folder::Restore);
         heal(w);
-        expect(w, w.nodes[A].of == Some(B));
+        expect(w, w.servers[A].of == Some(B));
     });
 }

@@ -1,5 +1,6 @@
 //! Replies that carry removed data wait for their fate.
 
+use super::healing::{as_init, cut_all_power, member_and_spare};
 use super::*;
 
 /// Lets the replicas get A's writes, while A hears nothing from any other host.
@@ -16,11 +17,11 @@ fn the_pops_of_a_stall_are_answered_when_the_set_acknowledges_again() {
         (0..3).for_each(|s| w.crash_sentinel(s));
         cut_nodes(w, A, B);
         until(w, |w| state(w, A) == State::Stalled);
-        let pops = w.pops_in_doubt(A);
+        let pops = w.nodes[A].pops_in_doubt();
         w.run(5 * SECOND);
-        expect(w, pops > 0 && w.pops_in_doubt(A) == pops);
+        expect(w, pops > 0 && w.nodes[A].pops_in_doubt() == pops);
         w.partition(&[]);
-        until(w, |w| w.promise.late_replies == pops);
+        until(w, |w| w.promise.late_replies == pops as u64);
     });
 }
 
@@ -29,9 +30,9 @@ fn a_former_master_answers_the_pops_that_its_successor_has() {
     tell(pair(), &[], |w| {
         deafen_the_master(w);
         takes_over(w, B);
-        until(w, |w| w.pops_in_doubt(A) > 0);
+        until(w, |w| w.nodes[A].pops_in_doubt() > 0);
         heal(w);
-        expect(w, w.pops_in_doubt(A) == 0 && w.promise.late_replies > 0);
+        expect(w, w.nodes[A].pops_in_doubt() == 0 && w.promise.late_replies > 0);
     });
 }
 
@@ -40,10 +41,10 @@ fn a_former_master_fails_the_pops_that_its_successor_lacks() {
     tell(pair(), &[(Flaw::Node(Mistake::OverlooksFork), Rule::Kept)], |w| {
         w.partition(&[w.host_of_node(A)]);
         takes_over(w, B);
-        until(w, |w| w.pops_in_doubt(A) > 0);
+        until(w, |w| w.nodes[A].pops_in_doubt() > 0);
         w.run(3 * SECOND);
         heal(w);
-        expect(w, w.pops_in_doubt(A) == 0 && !w.promise.given_up.is_empty());
+        expect(w, w.nodes[A].pops_in_doubt() == 0 && w.promise.lost_pops > 0);
     });
 }
 
@@ -60,10 +61,43 @@ fn a_master_does_not_vouch_for_pops_that_only_it_has() {
 fn a_pop_whose_fate_nobody_tells_is_given_up() {
     tell(pair(), &[], |w| {
         w.partition(&[w.host_of_node(A)]);
-        until(w, |w| w.pops_in_doubt(A) > 0);
+        until(w, |w| w.nodes[A].pops_in_doubt() > 0);
         w.run(25 * SECOND);
-        expect(w, w.pops_in_doubt(A) > 0);
-        until(w, |w| w.pops_in_doubt(A) == 0);
+        expect(w, w.nodes[A].pops_in_doubt() > 0);
+        until(w, |w| w.nodes[A].pops_in_doubt() == 0);
         expect(w, w.promise.late_replies == 0);
+    });
+}
+
+/// Lets only the spare get A's last pops. The member takes over on a disk that syncs nothing, and A finds it. Returns the member.
+fn replace_the_master_unsynced(w: &mut World) -> usize {
+    let (member, spare) = member_and_spare(w);
+    cut(w, w.host_of_node(A), &[0, 1, 2, w.host_of_node(member)]);
+    w.run(SECOND);
+    w.nodes[spare].save();
+    w.kill_node(spare);
+    w.nodes[member].disk.is_stuck = true;
+    takes_over(w, member);
+    w.partition(&[]);
+    until(w, |w| w.servers[A].of == Some(member));
+    member
+}
+
+#[test]
+fn no_worker_hears_that_its_job_is_in_the_queue_while_a_power_cut_could_bring_the_pop_back() {
+    let plan = Plan { syncs_alone: false, ..as_init() };
+    tell(plan.clone(), &[(Flaw::Replica(ReplicaMistake::VouchesBeforeSync), Rule::Kept)], |w| {
+        let member = replace_the_master_unsynced(w);
+        w.run_until(SECOND, |w| w.promise.lost_pops > 0);
+        expect(w, w.nodes[A].pops_in_doubt() > 0);
+        // No disk knows of the new master, so the spare's is the fullest.
+        cut_all_power(w);
+        w.nodes[member].disk.is_stuck = false;
+    });
+    tell(plan, &[], |w| {
+        let member = replace_the_master_unsynced(w);
+        w.nodes[member].disk.is_stuck = false;
+        until(w, |w| w.promise.lost_pops > 0);
+        cut_all_power(w);
     });
 }

@@ -72,11 +72,10 @@ fn a_master_that_died_alone_is_replaced_only_if_an_operator_accepts_the_loss() {
         leave_out(w, B);
         says(w, 0, "MASTER m0", "insync-warning The master is alone");
         says(w, 0, "INSYNC m0", "why 10.0.0.1:6379 has not joined");
-        restart(w, A, Disk::Empty);
+        restart(w, A, Folder::Empty);
         nothing_is_acknowledged(w);
         says(w, 0, "INSYNC m0", "why no node of the in-sync set (10.0.0.0:6379)");
         says(w, 0, "FAILOVER m0", "NOGOODSLAVE");
-        w.promise.is_waived = true;
         says(w, 0, "FAILOVER m0 ACCEPT-LOSS", "OK");
         takes_over(w, B);
     });
@@ -97,13 +96,13 @@ fn a_member_is_eligible_however_long_its_link_was_down() {
 fn a_new_master_waits_until_the_old_ones_proof_has_run_out() {
     tell(pair(), &[(Flaw::Node(Mistake::AnswersAtOnce), Rule::Fresh)], |w| {
         lengthen_lease(w);
-        w.promise.only_reads = vec![A];
+        w.service.only_reads = vec![A];
         cut(w, w.host_of_node(A), &[0, 1, 2]);
         (0..3).for_each(|s| drop(say(w, s, "SET m0 quorum 4")));
         w.run(1200 * MS);
         // Node A's next heartbeat would hold its reads back, so the failover comes right after a heartbeat.
-        let offset = w.offset(B);
-        until(w, |w| w.offset(B) > offset);
+        let offset = w.nodes[B].offset();
+        until(w, |w| w.nodes[B].offset() > offset);
         says(w, 0, "FAILOVER m0", "OK");
         takes_over(w, B);
         w.run(SECOND);
@@ -114,16 +113,16 @@ fn a_new_master_waits_until_the_old_ones_proof_has_run_out() {
 fn a_successor_that_has_restarted_since_it_heard_the_lease_waits_for_the_longest() {
     tell(pair(), &[(Flaw::Node(Mistake::AssumesShortLease), Rule::Fresh)], |w| {
         lengthen_lease(w);
-        w.promise.only_reads = vec![A];
+        w.service.only_reads = vec![A];
         cut(w, w.host_of_node(A), &[0, 1, 2]);
         (0..3).for_each(|s| drop(say(w, s, "SET m0 quorum 4")));
         w.run(1200 * MS);
-        let offset = w.offset(B);
-        until(w, |w| w.offset(B) > offset);
+        let offset = w.nodes[B].offset();
+        until(w, |w| w.nodes[B].offset() > offset);
         // Node A stands still, so that no further heartbeat holds its reads back.
         w.run(10 * MS);
         w.stop_node(A);
-        restart(w, B, Disk::Whole);
+        restart(w, B, Folder::Whole);
         (0..3).for_each(|s| drop(say(w, s, "SET m0 quorum 2")));
         takes_over(w, B);
         w.continue_node(A);
@@ -136,12 +135,15 @@ fn a_firewall_that_rejects_the_sentinels_does_not_shorten_the_new_masters_wait()
     let flaws = [(Flaw::Sentinel(SentinelMistake::TrustsRefusals), Rule::Fresh)];
     tell(Plan { down_on_refused_ms: 20, ..pair() }, &flaws, |w| {
         lengthen_lease(w);
-        w.promise.only_reads = vec![A];
+        w.service.only_reads = vec![A];
         w.run(SECOND);
         // Node A's next heartbeat would hold its reads back, so the firewall closes right after a heartbeat.
-        let offset = w.offset(B);
-        until(w, |w| w.offset(B) > offset);
+        let offset = w.nodes[B].offset();
+        until(w, |w| w.nodes[B].offset() > offset);
         w.reject_sentinels(w.host_of_node(A));
+        // Node A gets the acknowledgement, but does not hear that its replica leaves.
+        w.run(5 * MS);
+        cut_nodes(w, A, B);
         takes_over(w, B);
         w.run(SECOND);
     });
@@ -150,9 +152,9 @@ fn a_firewall_that_rejects_the_sentinels_does_not_shorten_the_new_masters_wait()
 #[test]
 fn a_proof_that_lay_in_the_socket_is_as_old_as_its_bytes() {
     tell(pair(), &[(Flaw::Node(Mistake::ReadsWithoutProof), Rule::Fresh)], |w| {
-        w.promise.only_reads = vec![A];
+        w.service.only_reads = vec![A];
         cut(w, w.host_of_node(A), &[0, 1, 2]);
-        until(w, |w| w.offset(A) > w.offset(B));
+        until(w, |w| w.nodes[A].offset() > w.nodes[B].offset());
         w.stop_node(A);
         takes_over(w, B);
         w.continue_node(A);
@@ -165,7 +167,7 @@ fn a_proof_that_lay_in_the_socket_is_as_old_as_its_bytes() {
 #[test]
 fn a_deposed_master_answers_no_read() {
     tell(pair(), &[], |w| {
-        w.promise.only_reads = vec![A];
+        w.service.only_reads = vec![A];
         w.partition(&[w.host_of_node(A)]);
         takes_over(w, B);
         until(w, |w| state(w, A) == State::Stalled);
@@ -177,7 +179,7 @@ fn any_one_node_may_die_as_soon_as_the_set_is_whole_again() {
     for (nodes, replicas_in_set) in [(2, 1), (3, 1), (3, 2), (5, 2)] {
         tell(plan(nodes, replicas_in_set), &[], |w| {
             for round in 0..6 {
-                let is_victim = |n: &usize| w.nodes[*n].of.is_none() == (round % 3 != 2);
+                let is_victim = |n: &usize| w.servers[*n].of.is_none() == (round % 3 != 2);
                 let victim = w.members().into_iter().find(is_victim).unwrap();
                 if round < 3 {
                     w.kill_node(victim)
@@ -196,7 +198,7 @@ fn any_one_node_may_die_as_soon_as_the_set_is_whole_again() {
 
 #[test]
 fn a_master_that_restarts_is_not_waited_for() {
-    for disk in [Disk::Whole, Disk::Older, Disk::Empty] {
+    for disk in [Folder::Whole, Folder::Older, Folder::Empty] {
         tell(pair(), &[], |w| {
             restart(w, A, disk);
             paused_at_most(w, 300 * MS);
@@ -223,10 +225,10 @@ fn the_second_of_two_quick_failovers_waits_for_the_first_masters_lease() {
     let plan = Plan { down_on_refused_ms: 20, ..plan(3, 2) };
     tell(plan, &[(Flaw::Node(Mistake::HidesItsWait), Rule::Fresh)], |w| {
         lengthen_lease(w);
-        w.promise.only_reads = vec![A];
+        w.service.only_reads = vec![A];
         w.run(100 * MS);
-        let offset = w.offset(B);
-        until(w, |w| w.offset(B) > offset);
+        let offset = w.nodes[B].offset();
+        until(w, |w| w.nodes[B].offset() > offset);
         w.run(10 * MS);
         w.stop_node(A);
         w.nodes.iter_mut().for_each(|node| node.lag = MS);
@@ -234,7 +236,7 @@ fn the_second_of_two_quick_failovers_waits_for_the_first_masters_lease() {
         until(w, |w| [B, C].iter().any(|n| state(w, *n) == State::Serving));
         w.run(30 * MS);
         let second = if state(w, B) == State::Serving { B } else { C };
-        restart(w, second, Disk::Empty);
+        restart(w, second, Folder::Empty);
         takes_over(w, B + C - second);
         w.continue_node(A);
         w.execute(A, false);

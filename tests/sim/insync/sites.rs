@@ -37,7 +37,7 @@ fn a_takeover_leaps_ahead_although_the_other_site_still_seems_to_be_in_reach() {
     tell(on_two_sites(10 * MS), &[], |w| {
         w.cut_line();
         let serves = w.force_takeover(1);
-        let epoch = w.promise.newest().map_or(0, |record| record.epoch);
+        let epoch = w.records.newest().map_or(0, |record| record.epoch);
         expect(w, serves && epoch > redoubt_insync::record::EPOCHS_OF_TAKEOVER);
     });
 }

@@ -214,7 +214,7 @@ fn cables_that_fail_in_turn_soon_move_nothing() {
 #[test]
 fn handovers_that_fail_become_rare() {
     tell(pair(), &[], |w| {
-        w.nodes[B].refuses = true;
+        w.servers[B].refuses = true;
         only_able(w, 20 * SECOND, B);
         let attempts = w.count("+elected-leader");
         only_able(w, 25 * SECOND, B);
@@ -230,14 +230,14 @@ fn no_fault_on_the_way_to_a_spare_loses_a_write() {
         tell(Plan { seed, ..plan(3, 1) }, &[], |w| {
             let spare = spare(w);
             only_able(w, 2 * SECOND, spare);
-            until(w, |w| w.promise.order.as_ref().is_some_and(|(.., order)| order.step == Step::Widen));
+            until(w, |w| w.records.order.as_ref().is_some_and(|(.., order)| order.step == Step::Widen));
             w.run((seed / 5).pow(3) * MS);
             match seed % 5 {
-                0 => restart(w, A, Disk::Moved),
-                1 => restart(w, spare, Disk::Moved),
+                0 => restart(w, A, Folder::Moved),
+                1 => restart(w, spare, Folder::Moved),
                 2 => cut_nodes(w, A, spare),
                 3 => w.partition(&[w.host_of_node(A)]),
-                _ => w.crash_sentinel(w.promise.order.as_ref().map_or(0, |(leader, ..)| *leader)),
+                _ => w.crash_sentinel(w.records.order.as_ref().map_or(0, |(leader, ..)| *leader)),
             }
             only_able(w, 2 * SECOND, spare);
             heal(w);

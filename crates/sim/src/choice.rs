@@ -21,10 +21,10 @@ impl World {
         }
         let bound = plan.service_bound();
         let members = self.members();
-        let Some(&replica) = members.iter().find(|n| self.nodes[**n].of.is_some()) else { return };
+        let Some(&replica) = members.iter().find(|n| self.servers[**n].of.is_some()) else { return };
         let target = self.plan.insync.map_or(0, |settings| settings.target as usize);
         if self.plan.replicas > target {
-            self.stores[replica].sickness = Some(Sickness::DiskFails);
+            self.nodes[replica].sickness = Some(Sickness::DiskFails);
             if !self.run_until(bound, |w| !w.members().contains(&replica)) {
                 self.violated(Rule::Service, "a sick replica stays in the set beside a healthy spare".into());
             }
