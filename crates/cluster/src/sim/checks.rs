@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use redoubt_replication::hold::Hold;
 use redoubt_wire::slot_set::SlotSet;
 
 use super::host::Host;
@@ -20,8 +21,8 @@ pub(crate) struct Checks {
     /// The first rule that was broken, and when.
     pub broken: Option<String>,
     pub messages: u64,
-    /// The keys that each node has lost in a restart, until it copies a master again.
-    pub(super) forgotten: BTreeMap<NodeId, BTreeSet<u32>>,
+    /// The data that each node had before the restarts in which it has lost some, until it copies a master again.
+    pub(super) forgotten: BTreeMap<NodeId, Vec<redoubt_simnode::Data>>,
     /// The candidate that each node voted for in each epoch.
     votes: BTreeMap<(NodeId, u64), usize>,
     /// The epochs of won elections.
@@ -132,20 +133,6 @@ impl Checks {
         }
     }
 
-    /// Checks a replica that is about to replace its data by those of `master`, the node `from`. No node may give up its
-    /// data for a master that forgot them, or for a stranger, unless an operator said so; and in these runs none does.
-    pub(super) fn copies(&mut self, now: Ms, host: usize, replica: &Host, from: NodeId, master: &Host) {
-        let mut lost = replica.data.beyond(&master.data);
-        let is_same_master = replica.data.source.is_some_and(|(source, _)| source == from);
-        let is_empty_successor = replica.successor == Some(from) && master.started_empty;
-        let forgotten = self.forgotten.get(&from).filter(|_| is_same_master || is_empty_successor);
-        if replica.following != Some(from) && lost.next().is_some() {
-            self.break_rule(now, format!("host {host} gave up its data for a stranger"));
-        } else if forgotten.is_some_and(|forgotten| lost.any(|key| forgotten.contains(&key))) {
-            self.break_rule(now, format!("host {host} gave up its data for a master that forgot them"));
-        }
-    }
-
     /// Checks that two masters do not take writes for one slot for longer than it takes the old one to notice.
     pub fn served(&mut self, now: Ms, hosts: &[Host]) {
         let mut broken = None;
@@ -188,7 +175,7 @@ impl World {
                     host.following
                 ));
             }
-            if host.holds {
+            if self.nodes[at].repl.hold().is_some_and(|hold| hold != Hold::Stranger) {
                 return Err(format!("host {at} still keeps its data against its master"));
             }
             if *first.get_or_insert_with(|| nodes.clone()) != nodes {

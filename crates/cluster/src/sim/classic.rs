@@ -113,10 +113,6 @@ impl Classic {
         &self.peers[&self.id]
     }
 
-    pub fn is_master(&self) -> bool {
-        self.me().master.is_none()
-    }
-
     fn others(&self) -> Vec<NodeId> {
         self.peers.keys().copied().filter(|id| *id != self.id).collect()
     }
@@ -178,6 +174,8 @@ impl Classic {
     fn tend(&mut self, id: NodeId) {
         let (now, timeout) = (self.now, self.timeout);
         let peer = self.peers.get_mut(&id).unwrap();
+        let silent = peer.ping_sent.is_some_and(|sent| (now - sent).min(now - peer.heard) > timeout);
+        peer.suspected |= silent && peer.failed_at.is_none();
         let Some((conn, _, since)) = peer.link else {
             self.next_conn += 1;
             let conn = ConnId::Out(self.next_conn);
@@ -195,12 +193,7 @@ impl Classic {
             self.conns.remove(&conn);
             self.out.push_back(Output::Close { conn });
         } else if peer.ping_sent.is_none() && now - peer.pong > timeout / 2 {
-            return self.ping(id);
-        }
-        let peer = self.peers.get_mut(&id).unwrap();
-        let silent = peer.ping_sent.is_some_and(|sent| (now - sent).min(now - peer.heard) > timeout);
-        if silent && !peer.suspected && peer.failed_at.is_none() {
-            peer.suspected = true;
+            self.ping(id);
         }
     }
 

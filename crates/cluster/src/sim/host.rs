@@ -1,18 +1,19 @@
-//! A machine with one node on it: its process, its disk, its clocks, and a little of its database.
+//! A machine with one node on it: its process, its disk, its clocks, and what its bus has told its engine.
 
 use std::sync::Arc;
 
-use super::data::{Data, Upstream};
+use redoubt_simnode::Point;
+
+use super::last_copy::Witness;
 use super::machine::Machine;
 use super::returns::Files;
 use super::sickness::Illness;
 use crate::id::NodeId;
-use crate::message::Text;
 use crate::slot_map::SlotMap;
 use crate::{Ms, Now};
 
 /// A simulated machine.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Host {
     /// The node's process, if it is running.
     pub machine: Option<Machine>,
@@ -26,6 +27,9 @@ pub(super) struct Host {
     pub file: String,
     /// The contents of a `nodes.conf` write that is in progress.
     pub writing: Option<String>,
+    /// `nodes.conf.insync`, and a write of it that is in progress.
+    pub records: String,
+    pub writing_records: Option<String>,
     pub slow_disk_until: Ms,
     pub bad_disk_until: Ms,
     pub illness: Option<Illness>,
@@ -37,22 +41,12 @@ pub(super) struct Host {
     pub wall_ahead_ms: u64,
     /// When the most recently set timer fires.
     pub timer_at: Option<Ms>,
-    /// The node's data. Unless a fault says otherwise, all of them are on its disk.
-    pub data: Data,
     /// An older snapshot of the node's data.
-    pub snapshot: Data,
+    pub snapshot: Point,
     /// The host's own files, kept while it runs on foreign ones.
     pub own: Option<Files>,
-    pub master_ip: Text,
-    pub upstream: Option<Upstream>,
-    /// The replica holds back: it keeps its data rather than copy a master that has lost them.
-    pub holds: bool,
-    /// The node that has replaced this one as the master, until this one has copied it.
-    pub successor: Option<NodeId>,
-    /// The process has started as a master without keys.
-    pub started_empty: bool,
+    pub witness: Witness,
     pub failing_syncs_until: Ms,
-    pub master_heard_at: Ms,
     pub following: Option<NodeId>,
     pub held: bool,
     pub map: Option<Arc<SlotMap>>,
@@ -60,34 +54,7 @@ pub(super) struct Host {
 
 impl Host {
     pub fn new(file: String) -> Host {
-        Host {
-            machine: None,
-            classic: false,
-            life: 0,
-            power: true,
-            file,
-            writing: None,
-            slow_disk_until: 0,
-            bad_disk_until: 0,
-            illness: None,
-            port_blocked_until: 0,
-            stopped_until: 0,
-            wall_ahead_ms: 1_700_000_000_000,
-            timer_at: None,
-            data: Data::default(),
-            snapshot: Data::default(),
-            own: None,
-            master_ip: Text::default(),
-            upstream: None,
-            holds: false,
-            successor: None,
-            started_empty: false,
-            failing_syncs_until: 0,
-            master_heard_at: 0,
-            following: None,
-            held: false,
-            map: None,
-        }
+        Host { power: true, file, wall_ahead_ms: 1_700_000_000_000, ..Host::default() }
     }
 
     /// Reads the machine's clocks. Each host's monotonic clock has a different origin.

@@ -89,13 +89,6 @@ impl Machine {
         }
     }
 
-    pub fn is_master(&self) -> bool {
-        match self {
-            Machine::Ours(cluster) => cluster.members[cluster.me].is_master(),
-            Machine::Classic(classic) => classic.is_master(),
-        }
-    }
-
     pub fn view(&self) -> View {
         let cluster = match self {
             Machine::Ours(cluster) => cluster,

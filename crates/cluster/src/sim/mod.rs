@@ -5,9 +5,9 @@
 //! power, the network is partitioned, firewalls reject, processes are suspended, disks are slow or fail, clocks jump,
 //! and operators ask for failovers at bad moments. Then the faults end, after which all nodes must agree. `checks` has
 //! the rules that hold meanwhile. In some runs nodes also come back with less data, on other files or at other addresses
-//! (`returns`); `data` is the model of replication by which such a return could cost the last copy.
+//! (`returns`), which must not cost the last copy (`last_copy`).
 //!
-//! `sickness` has hosts whose disks are full or hang, and `shards` the runs with in-sync sets.
+//! `sickness` has hosts whose disks are full or hang, and `shards` the engines with their data nodes, and the runs with in-sync sets.
 //!
 //! ```text
 //! REDOUBT_CLUSTER_SEED=17 cargo test -p redoubt-cluster sim::tests::one_seed -- --nocapture
@@ -16,9 +16,9 @@
 
 mod checks;
 mod classic;
-mod data;
 mod faults;
 mod host;
+mod last_copy;
 mod machine;
 mod moves;
 mod network;

@@ -52,6 +52,8 @@ pub(crate) struct Plan {
     pub write_ms: Range<Ms>,
     /// The in-sync sets, in a run that has them.
     pub sets: Option<Sets>,
+    /// A mistake that is planted in the replication of the data nodes.
+    pub replica_mistake: Option<redoubt_replication::mistakes::Mistake>,
     /// Changes a host's settings.
     pub tune: fn(usize, &mut Config),
 }
@@ -78,6 +80,7 @@ impl Plan {
             machines: 0,
             write_ms: 1..5,
             sets: None,
+            replica_mistake: None,
             tune: |_, _| {},
         }
     }
@@ -103,6 +106,7 @@ impl Plan {
             machines: 0,
             write_ms: 1..5,
             sets: None,
+            replica_mistake: None,
             tune: |_, _| {},
         }
     }
@@ -136,7 +140,7 @@ impl Plan {
     }
 
     /// A node's port for clients. That of its bus is 10,000 higher.
-    fn port(&self, host: usize) -> u16 {
+    pub fn port(&self, host: usize) -> u16 {
         FIRST_PORT + if self.machines == 0 { 0 } else { host as u16 }
     }
 

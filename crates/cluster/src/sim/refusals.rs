@@ -1,5 +1,7 @@
 //! Firewalls that reject, and stories of `cluster-down-on-refused`.
 
+use redoubt_simkit::time::MS;
+
 use super::World;
 use super::plan::Plan;
 use crate::{Config, Ms};
@@ -13,6 +15,11 @@ impl World {
     pub(super) fn reject(&mut self, hosts: &[usize]) {
         self.net.routes.partition(hosts.iter().copied());
         self.net.rejecting.extend(hosts);
+        for node in &mut self.nodes {
+            if node.upstream().is_some_and(|master| hosts.contains(&master)) {
+                node.close_links(self.now * MS);
+            }
+        }
         self.checks.allow_overlap(&self.plan);
         self.note(0, &format!("a firewall rejects what is sent to {hosts:?}"));
     }

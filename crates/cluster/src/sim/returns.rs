@@ -4,11 +4,11 @@
 //! come back later: so all can agree in the end without an operator.
 
 use rand::RngExt;
+use redoubt_simkit::time::MS;
+use redoubt_simnode::{Chain, Damage, Disk, Point};
 use redoubt_wire::slot_set::SlotSet;
 
-use super::data::Data;
 use super::faults::Fault;
-use super::host::Host;
 use super::machine::Machine;
 use super::plan::id;
 use super::world::World;
@@ -26,7 +26,7 @@ const MOVED_SLOT: u16 = 2;
 #[derive(Debug, Default)]
 pub(super) struct Files {
     conf: String,
-    data: Data,
+    disk: Disk,
 }
 
 impl World {
@@ -36,17 +36,17 @@ impl World {
         let faults_ms = std::mem::take(&mut self.plan.faults_ms);
         self.settle(10_000);
         if self.moves_slots() {
-            self.write(0, MOVED_SLOT);
+            self.nodes[0].change(self.now * MS, |data| data.set(MOVED_SLOT, Chain::default().grown()));
         }
         self.run_until(self.now + 300, |_| false);
-        self.hosts.iter_mut().for_each(|host| host.snapshot = host.data.clone());
+        self.hosts.iter_mut().zip(&self.nodes).for_each(|(host, node)| host.snapshot = node.point());
         if self.moves_slots() {
             let (from, to) = (self.id(0), self.id(1));
             for slot in [MOVED_SLOT, OPEN_SLOT] {
                 self.do_well(1, Command::SetSlot { slot, change: SlotChange::Importing(from) });
                 self.do_well(0, Command::SetSlot { slot, change: SlotChange::Migrating(to) });
             }
-            self.hosts[0].data.drop_slots(&SlotSet::from_iter([MOVED_SLOT]));
+            self.drop_keys(0, &SlotSet::from_iter([MOVED_SLOT]));
             for host in [1, 0] {
                 let change = SlotChange::Node { owner: to, holds_keys: false };
                 self.do_well(host, Command::SetSlot { slot: MOVED_SLOT, change });
@@ -70,8 +70,8 @@ impl World {
         let may_pose = !self.hosts[host].classic && self.hosts.iter().all(|host| host.own.is_none());
         match self.rng.random_range(0..12) {
             _ if self.hosts[host].own.is_some() || self.hosts[other].own.is_some() => return,
-            0..=1 => self.lose_data(host, self.hosts[host].snapshot.clone()),
-            2 => self.lose_data(host, Data::default()),
+            0..=1 => self.lose_data(host, Some(self.hosts[host].snapshot.clone())),
+            2 => self.lose_data(host, None),
             3..=5 if may_pose => {
                 let is_foreign = self.rng.random_bool(0.4);
                 self.pose(host, if is_foreign { foreign_files() } else { Files::default() });
@@ -94,11 +94,12 @@ impl World {
                 let within = self.rng.random_range(0..20);
                 return self.schedule(within, Fault::Kill { host });
             }
-            8 => self.hosts[host].snapshot = self.hosts[host].data.clone(),
+            8 => self.hosts[host].snapshot = self.nodes[host].disk.point_before_end(0),
             9 => return self.hand_over_and_stall(host),
             10 => return self.lose_successor(host),
             _ => {
-                (self.hosts[host].failing_syncs_until, self.hosts[host].upstream) = (self.now + long, None);
+                self.hosts[host].failing_syncs_until = self.now + long;
+                self.nodes[host].close_links(self.now * MS);
             }
         }
         self.start_soon(host);
@@ -106,7 +107,7 @@ impl World {
 
     /// The host of the master that a host follows, if both run Redoubt.
     fn followed_host(&self, host: usize) -> Option<usize> {
-        let master = self.hosts[host].following.and_then(|_| self.host_at(&self.hosts[host].master_ip))?;
+        let master = self.nodes[host].upstream()?;
         (!self.hosts[host].classic && !self.hosts[master].classic).then_some(master)
     }
 
@@ -140,7 +141,7 @@ impl World {
 
     pub(super) fn return_empty(&mut self, host: usize) {
         if self.hosts[host].own.is_none() {
-            self.lose_data(host, Data::default());
+            self.lose_data(host, None);
             self.start_soon(host);
         }
     }
@@ -153,12 +154,15 @@ impl World {
         self.schedule(delay, Fault::Start { host });
     }
 
-    /// Kills a node, and leaves it only `left` of its data.
-    pub(super) fn lose_data(&mut self, host: usize, left: Data) {
+    /// Kills a node, and leaves it only a `snapshot` of its data, or nothing.
+    pub(super) fn lose_data(&mut self, host: usize, snapshot: Option<Point>) {
         self.kill(host, true);
-        let node = &mut self.hosts[host];
-        self.checks.forgotten.entry(owner_of(&node.file)).or_default().extend(node.data.beyond(&left));
-        node.data = left;
+        let node = &mut self.nodes[host];
+        self.checks.forgotten.entry(owner_of(&self.hosts[host].file)).or_default().push(node.holds());
+        match snapshot {
+            Some(snapshot) => node.disk.suffer(Damage::Snapshot(snapshot)),
+            None => node.disk = Disk::default(),
+        }
         self.note(host, "loses data");
     }
 
@@ -181,10 +185,9 @@ impl World {
     }
 
     fn swap_files(&mut self, host: usize, files: Files) -> Files {
-        let node = &mut self.hosts[host];
         Files {
-            conf: std::mem::replace(&mut node.file, files.conf),
-            data: std::mem::replace(&mut node.data, files.data),
+            conf: std::mem::replace(&mut self.hosts[host].file, files.conf),
+            disk: std::mem::replace(&mut self.nodes[host].disk, files.disk),
         }
     }
 
@@ -223,11 +226,11 @@ impl World {
 
     /// Checks that no node imports a slot unasked, which would bring deleted keys back.
     pub(super) fn check_imports(&mut self) {
-        let imports = |host: &Host| {
-            host.map.as_ref().is_some_and(|map| map.importing_from(MOVED_SLOT).is_some())
-                && host.data.slots().contains(MOVED_SLOT)
+        let imports = |host: usize| {
+            self.hosts[host].map.as_ref().is_some_and(|map| map.importing_from(MOVED_SLOT).is_some())
+                && !self.nodes[host].data.value(MOVED_SLOT).is_empty()
         };
-        if self.moves_slots() && self.hosts.iter().any(imports) {
+        if self.moves_slots() && (0..self.hosts.len()).any(imports) {
             self.checks.break_rule(self.now, "a master imports keys that their owner has deleted".into());
         }
     }
@@ -240,8 +243,8 @@ impl World {
         let host = self.rng.random_range(0..self.hosts.len());
         let original = (host + self.rng.random_range(1..self.hosts.len())) % self.hosts.len();
         let (id, ip) = (self.id(original), self.plan.ip(host));
-        let copy =
-            Files { conf: self.hosts[original].file.clone(), data: self.hosts[original].snapshot.clone() };
+        let mut copy = Files { conf: self.hosts[original].file.clone(), disk: Disk::default() };
+        copy.disk.suffer(Damage::Snapshot(self.hosts[original].snapshot.clone()));
         self.pose(host, copy);
         self.start(host);
         let is_misled = |world: &World| {
@@ -266,6 +269,6 @@ fn foreign_files() -> Files {
     (line.flags, line.config_epoch, line.slots) = (Flags::MYSELF | Flags::MASTER, 1000, SlotSet::full());
     Files {
         conf: NodesConf { current_epoch: 1000, last_vote_epoch: 0, nodes: vec![line] }.to_text(),
-        data: Data::default(),
+        disk: Disk::default(),
     }
 }

@@ -104,10 +104,10 @@ fn a_sick_master_is_replaced_long_before_the_node_timeout_and_loses_no_write() {
         let mut world = World::peaceful(seed as u64, patient(3, 1));
         world.run_until(world.now + 2000, |_| false);
         world.fall_ill(0, kind, FOR_EVER);
-        let data = world.hosts[0].data.clone();
+        let data = world.nodes[0].data.clone();
         assert!(world.run_until(world.now + 1200, |world| world.hosts[3].serves(0)), "{kind:?}");
         assert!(!world.hosts[0].serves(0));
-        assert_eq!(data.beyond(&world.hosts[3].data).count(), 0, "{kind:?}");
+        assert_eq!(data.changes_beyond(&world.nodes[3].data), 0, "{kind:?}");
         world.cure(0);
         world.settle(5000);
     }

@@ -3,7 +3,6 @@
 use redoubt_wire::slot_set::SlotSet;
 
 use super::World;
-use super::data::Data;
 use super::host::Host;
 use super::plan::{Plan, ip};
 use super::returns::Files;
@@ -151,9 +150,9 @@ fn a_failover_by_hand_loses_no_write_and_takes_no_time() {
     let mut world = World::peaceful(4, Plan::small(3, 1));
     world.do_well(3, Command::Failover(Takeover::Agreed));
     assert!(world.run_until(world.now + 1000, |world| world.hosts[0].held), "the master holds writes back");
-    let (held, offset) = (world.now, world.hosts[0].data.offset);
+    let (held, data) = (world.now, world.nodes[0].data.clone());
     assert!(world.run_until(held + 1000, |world| world.hosts[3].serves(0)));
-    assert_eq!(world.hosts[3].data.offset, offset, "it had applied all that the master had taken");
+    assert_eq!(data.changes_beyond(&world.nodes[3].data), 0, "it had applied all that the master had taken");
     assert!(world.now - held < 200, "writes were held for {} ms", world.now - held);
     world.settle(1000);
     assert!(!world.hosts[0].held);
@@ -189,7 +188,6 @@ fn a_master_that_was_elected_right_after_its_start_votes_at_once() {
 #[test]
 fn a_failover_by_hand_that_cannot_end_lets_the_clients_go_on() {
     let mut world = World::peaceful(5, Plan::small(3, 1));
-    world.hosts[3].data.offset = 0;
     world.do_well(3, Command::Failover(Takeover::Agreed));
     assert!(world.run_until(world.now + 1000, |world| world.hosts[0].held));
     world.kill(3, true);
@@ -353,13 +351,13 @@ fn the_priority_decides_between_replicas_with_the_same_data() {
 fn a_replica_saves_the_keys(plan: Plan, change: fn(&mut World)) {
     let mut world = World::peaceful(1, plan);
     world.run_until(world.now + 1000, |_| false);
-    let had = world.hosts[3].data.clone();
-    assert!(!had.keys.is_empty());
+    let had = world.nodes[3].data.clone();
+    assert!(!had.is_empty());
     change(&mut world);
     world.start(0);
     let replaced = |world: &World| world.server(0).is_some_and(|host| host != 0);
     assert!(world.run_until(world.now + 2 * TIMEOUT, replaced), "{:?}", world.checks.broken);
-    assert_eq!(had.beyond(&world.hosts[world.server(0).unwrap()].data).count(), 0);
+    assert_eq!(had.changes_beyond(&world.nodes[world.server(0).unwrap()].data), 0);
     world.unmask();
     world.settle(10_000);
 }
@@ -375,7 +373,7 @@ fn a_master_that_restarts_empty_is_replaced_although_it_never_failed() {
     // copies that master.
     for (replicas, classic) in [(1, 0), (2, 0), (2, 2)] {
         let plan = Plan { classic, ..Plan::small(3, replicas) };
-        a_replica_saves_the_keys(plan, |world| world.lose_data(0, Data::default()));
+        a_replica_saves_the_keys(plan, |world| world.lose_data(0, None));
     }
 }
 

@@ -1,5 +1,6 @@
 //! Tests that run the cluster simulator over series of seeds.
 
+use redoubt_replication::mistakes::Mistake as OfReplica;
 use redoubt_simkit::seeds::{Seeds, replayed};
 
 use super::{Outcome, World};
@@ -27,14 +28,18 @@ const MISTAKES: [(Mistake, u64); 7] = [
 
 /// The mistakes that show only when nodes return changed: each with its first seed, and part of the text of the rule
 /// that it breaks.
-const MISTAKES_AT_RETURNS: [(Mistake, u64, &str); 7] = [
-    (Mistake::CopyStranger, 2, "for a stranger"),
+const MISTAKES_AT_RETURNS: [(Mistake, u64, &str); 4] = [
     (Mistake::NoAddressNoFailure, 66, "a stranger has its address"),
-    (Mistake::CopyForgetful, 5, "a master that forgot"),
-    (Mistake::CopyEmptySuccessor, 5, "a master that forgot"),
     (Mistake::StandsInShutdown, 2, "while it shuts down"),
     (Mistake::ImportStrayKeys, 5, "that their owner has deleted"),
     (Mistake::OpenSlotsStay, 2, "the open slot leads"),
+];
+
+/// The same for the mistakes of replicas.
+const MISTAKES_OF_REPLICAS: [(OfReplica, u64, &str); 3] = [
+    (OfReplica::CopiesStranger, 2, "for a stranger"),
+    (OfReplica::CopiesForgetful, 5, "a master that forgot"),
+    (OfReplica::CopiesEmptySuccessor, 5, "a master that forgot"),
 ];
 
 /// Replays one seed with a full trace; `REDOUBT_CLUSTER_MIXED` adds classic nodes, `REDOUBT_CLUSTER_RETURNS` makes
@@ -108,8 +113,11 @@ fn each_planted_mistake_is_found() {
 #[test]
 #[ignore = "searches many seeds: tests/run --full"]
 fn each_mistake_that_a_returning_node_shows_is_found() {
-    for (mistake, first, rule) in MISTAKES_AT_RETURNS {
-        let find = |seed| World::run(seed, plan_of(seed, false, true), Some(mistake), false).broken;
+    let of_bus = MISTAKES_AT_RETURNS.map(|(mistake, first, rule)| ((Some(mistake), None), first, rule));
+    let of_replicas = MISTAKES_OF_REPLICAS.map(|(mistake, first, rule)| ((None, Some(mistake)), first, rule));
+    for (mistake @ (of_bus, replica_mistake), first, rule) in of_bus.into_iter().chain(of_replicas) {
+        let plan = |seed| Plan { replica_mistake, ..plan_of(seed, false, true) };
+        let find = |seed| World::run(seed, plan(seed), of_bus, false).broken;
         let found = (first..first + 60)
             .find_map(|seed| Some(seed).zip(find(seed).filter(|what| what.contains(rule))));
         println!("{mistake:?}: {found:?}");

@@ -7,6 +7,8 @@ use rand::{RngExt, SeedableRng};
 use rand_xoshiro::Xoshiro256PlusPlus;
 use redoubt_history::Failover;
 use redoubt_simkit::queue::{Entry, Queue};
+use redoubt_simkit::time::MS;
+use redoubt_simnode::Node;
 
 use super::Outcome;
 use super::checks::Checks;
@@ -21,9 +23,9 @@ use crate::light::Frame;
 use crate::message::{Body, Message};
 use crate::mistakes::{Mistake, Planted};
 use crate::nodes_conf::NodesConf;
-use crate::{Cluster, Command, ConnId, Done, Input, Ms, NEVER, Now, Output};
+use crate::{Cluster, Command, ConnId, Done, Input, Ms, Now, Output};
 
-/// The interval at which the simulated databases are updated.
+/// The interval at which clients write in a run without sets.
 const TICK_MS: Ms = 100;
 /// The time at which all nodes start.
 const START_MS: Ms = 1000;
@@ -65,7 +67,11 @@ enum Event {
         seq: u64,
         error: bool,
     },
-    /// An event for an engine, in a run with in-sync sets.
+    /// A data node has a packet or a timer to handle.
+    Work {
+        host: usize,
+    },
+    /// An event for an engine.
     Engine {
         host: usize,
         life: u32,
@@ -80,7 +86,7 @@ enum Event {
     /// A watch looks at its host.
     Watch(shards::Watch),
     Fault(Fault),
-    /// The simulated databases advance by one tick.
+    /// Clients send their commands.
     Tick,
 }
 
@@ -100,6 +106,8 @@ pub(crate) struct World {
     pub plan: Plan,
     pub(super) rng: Xoshiro256PlusPlus,
     pub(super) hosts: Vec<Host>,
+    /// The data node of each host.
+    pub(super) nodes: Vec<Node>,
     pub(super) net: Network,
     pub(super) checks: Checks,
     pub(super) shards: Shards,
@@ -107,8 +115,6 @@ pub(crate) struct World {
     events: Queue<Event>,
     seed: u64,
     pub(super) planted: Option<Mistake>,
-    /// The last number given to a key or a replication history.
-    pub(super) numbers: u32,
     /// The maximum extra latency of messages.
     pub(super) jitter_ms: Ms,
     /// The failovers that their winners have put on record.
@@ -123,6 +129,7 @@ impl World {
             now: START_MS,
             rng: Xoshiro256PlusPlus::seed_from_u64(seed),
             hosts: plan.files().into_iter().map(Host::new).collect(),
+            nodes: Vec::new(),
             net: Network::default(),
             checks: Checks::new(&plan),
             plan,
@@ -131,14 +138,11 @@ impl World {
             events: Queue::default(),
             seed,
             planted,
-            numbers: 0,
             jitter_ms: 0,
             history: Vec::new(),
-            trace: false,
+            trace: std::env::var_os("REDOUBT_SIM_TRACE").is_some(),
         };
-        if world.plan.sets.is_some() {
-            world.prepare_shards();
-        }
+        world.prepare_shards();
         for host in 0..world.hosts.len() {
             world.hosts[host].classic = world.plan.is_classic(host);
             world.start(host);
@@ -166,6 +170,13 @@ impl World {
 
     pub(super) fn tell_engine(&mut self, host: usize, delay: Ms, event: shards::Event) {
         self.after(delay, Event::Engine { host, life: self.hosts[host].life, event });
+    }
+
+    /// Schedules the next work of a host's data node.
+    pub(super) fn wake_node(&mut self, host: usize) {
+        if let Some(at) = self.nodes[host].next_wake(self.now * MS) {
+            self.events.push(at.div_ceil(MS), Event::Work { host });
+        }
     }
 
     /// Like [`World::tell_engine`], ahead of all that a stopped process finds when it goes on.
@@ -223,6 +234,14 @@ impl World {
             Event::Arrive { wire, side } => self.arrive(wire, side),
             event @ Event::Written { host, .. } if self.disk_hangs(host) => self.after(TICK_MS, event),
             Event::Written { host, life, seq, error } => self.written(host, life, seq, error),
+            Event::Work { host } if self.is_engine_idle(host) => {
+                self.work(host);
+                self.settle_engine(host);
+            }
+            Event::Work { host } if self.disk_hangs(host) => {
+                self.after(shards::TICK_MS, Event::Work { host })
+            }
+            Event::Work { host } => self.events.push(self.busy_until(host), Event::Work { host }),
             Event::Watch(watch) => self.look_at_host(watch),
             Event::Fault(fault) => self.suffer(fault),
             Event::Engine { host, life, event } | Event::Waking { host, life, event } => {
@@ -237,7 +256,9 @@ impl World {
             }
             Event::Tick => {
                 self.report_sickness();
-                self.tick();
+                self.tick_engines();
+                self.checks.served(self.now, &self.hosts);
+                self.check_imports();
                 self.after(TICK_MS, Event::Tick);
             }
         }
@@ -253,7 +274,6 @@ impl World {
         let machine = &mut self.hosts[host];
         let clock = machine.clock(now);
         (machine.power, machine.held, machine.following) = (true, false, None);
-        (machine.upstream, machine.holds) = (None, false);
         let conf = Some(machine.file.as_str()).filter(|file| !file.is_empty());
         let conf = conf.map(|file| NodesConf::parse(file, false).expect("what a node writes can be read"));
         machine.machine = Some(match conf {
@@ -267,31 +287,14 @@ impl World {
             }
         });
         self.note(host, "starts");
-        if self.plan.sets.is_some() {
-            self.start_engine(host);
-            return self.drain(host);
-        }
-        self.drain(host);
-        let node = &mut self.hosts[host];
-        let is_master = node.machine.as_ref().is_some_and(Machine::is_master);
-        (node.successor, node.started_empty) = (None, is_master && node.data.keys.is_empty());
-        if is_master {
-            self.begin_history(host);
-        }
-        if self.plan.returns {
-            self.hosts[host].master_heard_at = NEVER;
-            self.tell_progress(host);
-            let occupied = self.hosts[host].data.slots();
-            let foreign = self.ask(host, |cluster, now| cluster.data_loaded(now, &occupied));
-            self.hosts[host].data.drop_slots(&foreign.unwrap_or_default());
-        }
+        self.start_engine(host);
     }
 
     /// Ends a host's process. Its peers notice, unless the whole machine is gone.
     pub(super) fn kill(&mut self, host: usize, power: bool) {
         let reached_disk = self.rng.random_bool(0.5);
-        if self.plan.sets.is_some() && self.hosts[host].machine.is_some() {
-            self.stop_engine(host, power, reached_disk);
+        if self.hosts[host].machine.is_some() {
+            self.stop_engine(host, power);
         }
         let machine = &mut self.hosts[host];
         if machine.machine.take().is_none() {
@@ -302,6 +305,9 @@ impl World {
         (machine.timer_at, machine.map, machine.stopped_until) = (None, None, 0);
         if let Some(text) = machine.writing.take().filter(|_| reached_disk) {
             machine.file = text;
+        }
+        if let Some(text) = machine.writing_records.take().filter(|_| reached_disk) {
+            machine.records = text;
         }
         self.note(host, if power { "is killed" } else { "loses power" });
         for (wire, side) in self.net.abandon(host) {
@@ -368,10 +374,15 @@ impl World {
 
     fn carry_out(&mut self, host: usize, output: Output) {
         let life = self.hosts[host].life;
-        let has_engine = self.plan.sets.is_some() && !self.hosts[host].classic;
-        let Some(output) = (if has_engine { self.pass_to_engine(host, output) } else { Some(output) }) else {
-            return;
-        };
+        let machine = &mut self.hosts[host];
+        match &output {
+            Output::Follow { node, .. } => machine.following = Some(*node),
+            Output::Promote => machine.following = None,
+            Output::HoldWrites { .. } => machine.held = true,
+            Output::ReleaseWrites => machine.held = false,
+            Output::Route(map) => machine.map = Some(map.clone()),
+            _ => {}
+        }
         match output {
             Output::Connect { conn, ip, port } => {
                 let Some(to) = self.host_at(&self.plan.place(ip, port)) else { return };
@@ -400,23 +411,6 @@ impl World {
                 }
                 self.after(delay, Event::Written { host, life, seq, error });
             }
-            Output::Follow { node, ip, .. } => {
-                let replica = &mut self.hosts[host];
-                let before = replica.following.replace(node);
-                if before != Some(node) {
-                    (replica.upstream, replica.holds) = (None, false);
-                    replica.successor = before.is_none().then_some(node);
-                }
-                // If the replica's data came from another master, forget their source: a newer epoch has decided
-                // against them.
-                replica.data.source.take_if(|(source, _)| *source != node);
-                replica.master_ip = ip;
-            }
-            Output::Promote => {
-                let replica = &mut self.hosts[host];
-                (replica.following, replica.upstream, replica.holds) = (None, None, false);
-                self.begin_history(host);
-            }
             Output::Probe { shard, ip, port, timeout_ms } => {
                 let is_open = |to: usize| self.hosts[to].machine.is_some() && self.reaches_port(host, to);
                 let has_connected = self.host_at(&self.plan.place(ip, port)).is_some_and(is_open);
@@ -426,28 +420,19 @@ impl World {
             Output::WatchHost { conn, waited_ms, limit_ms } => {
                 self.watch_host(host, conn, limit_ms.saturating_sub(waited_ms));
             }
-            Output::HoldWrites { .. } if self.disk_hangs(host) => {}
-            Output::HoldWrites { .. } => {
-                self.hosts[host].held = true;
-                let offset = self.hosts[host].data.offset;
-                let delay = self.latency();
-                self.after(delay, Event::Input { host, life, input: Input::WritesHeld { offset } });
-            }
-            Output::ReleaseWrites => self.hosts[host].held = false,
-            Output::Route(map) => self.hosts[host].map = Some(map),
             Output::Log(line) => {
                 if self.plan.sets.is_none() {
                     self.checks.logged(self.now, host, &line.text);
                 }
                 self.note(host, &line.text);
             }
-            Output::DropKeys { slots } => self.hosts[host].data.drop_slots(&slots),
             Output::Record(redoubt_history::Event::Failover(failover)) if failover.cause.is_some() => {
                 self.note(host, &format!("puts its failover of epoch {} on record", failover.epoch));
                 self.history.push(*failover);
             }
-            Output::DropData | Output::Deliver { .. } | Output::Record(_) => {}
-            Output::PersistRecords { .. } | Output::InSync(_) => unreachable!("no node has an in-sync set"),
+            Output::Deliver { .. } | Output::Record(_) => {}
+            Output::PersistRecords { text } => self.write_records(host, text),
+            order => self.order_engine(host, order),
         }
     }
 

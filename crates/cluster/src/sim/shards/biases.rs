@@ -4,6 +4,7 @@
 //! with each change of the protocol. A biased run is still random in everything else.
 
 use rand::RngExt;
+use redoubt_simkit::time::MS;
 
 use super::Sets;
 use crate::sim::faults::Fault;
@@ -103,13 +104,13 @@ impl World {
     /// Lets a host's stream reach its replicas late, though not so late that they leave the set.
     fn slow_replicas_down(&mut self, host: usize) {
         for replica in self.shard_hosts(host) {
-            self.shards.stores[replica].uplink.lag_ms = self.rng.random_range(40..120);
+            self.nodes[replica].lag = self.rng.random_range(40..120) * MS;
         }
     }
 
     /// Cuts a master off from its replicas, with all that is on its way to them, and kills it.
     pub(super) fn meet_doom(&mut self, host: usize) {
-        if self.plan.faults_ms > 0 && std::mem::take(&mut self.shards.stores[host].is_doomed) {
+        if self.plan.faults_ms > 0 && std::mem::take(&mut self.shards.engines[host].is_doomed) {
             self.shard_hosts(host).into_iter().for_each(|replica| self.net.routes.cut(host, replica));
             self.net.routes.heal(host, host);
             let delay = self.rng.random_range(0..=2 * self.plan.latency_ms);
@@ -121,7 +122,7 @@ impl World {
     /// Makes a master lose its replica for a while. The master dies as soon as one is back in its set.
     fn lose_master_with_newcomer(&mut self, host: usize) {
         let Some(master) = self.master_of(host).filter(|master| *master != host) else { return };
-        if !std::mem::replace(&mut self.shards.stores[master].is_doomed, true) {
+        if !std::mem::replace(&mut self.shards.engines[master].is_doomed, true) {
             self.slow_replicas_down(host);
             self.hosts[host].stopped_until = self.now + self.plan.node_timeout_ms * 2 / 3;
         }
@@ -140,7 +141,7 @@ impl World {
     fn restart_successor(&mut self, host: usize) {
         let Some(master) = self.master_of(host).filter(|master| *master != host) else { return };
         let long = 2 * self.plan.node_timeout_ms;
-        self.shards.stores[master].reads_until = self.now + long;
+        self.shards.engines[master].reads_until = self.now + long;
         self.net.routes.partition([master]);
         self.schedule(long, Fault::Heal);
         self.tell_engine(host, 0, super::Event::Force);
@@ -152,7 +153,7 @@ impl World {
     fn restart_before_failover(&mut self, host: usize) {
         let Some(master) = self.master_of(host).filter(|master| *master != host) else { return };
         let long = 2 * self.plan.node_timeout_ms;
-        self.shards.stores[master].reads_until = self.now + long;
+        self.shards.engines[master].reads_until = self.now + long;
         self.net.routes.partition([master]);
         self.schedule(long, Fault::Heal);
         self.kill(host, true);
@@ -181,7 +182,7 @@ impl World {
         if self.bus(spare).is_some_and(has_failed) {
             self.accept_loss_on(spare);
             self.schedule(self.plan.node_timeout_ms, Fault::Heal);
-        } else if self.shards.stores[spare].uplink.is_up {
+        } else if self.nodes[spare].is_linked() {
             self.net.routes.partition(members);
             self.schedule(4 * self.plan.node_timeout_ms, Fault::Heal);
         }
@@ -201,13 +202,13 @@ impl World {
     fn doom_targets(&mut self, host: usize) {
         for other in 0..self.hosts.len() {
             let is_target = self.master_of(other) == Some(other) && self.master_of(host) != Some(other);
-            self.shards.stores[other].is_doomed = is_target;
+            self.shards.engines[other].is_doomed = is_target;
             self.slow_replicas_down(other);
         }
     }
 
     fn lose_plain_target(&mut self, _: usize) {
-        if self.shards.stores[1].member.is_on() {
+        if self.nodes[1].member().is_on() {
             return self.configure_set(1, 0);
         }
         self.lose_target(0);
@@ -223,8 +224,11 @@ impl World {
 
     /// Makes a replica need a full synchronisation. Its master often dies meanwhile.
     pub(super) fn force_full_sync(&mut self, host: usize) {
-        self.shards.stores[host].uplink.needs_copy = true;
-        self.close_links(host);
+        if let Some(master) = self.nodes[host].upstream() {
+            self.nodes[master].lacks_backlog = true;
+        }
+        self.nodes[host].close_links(self.now * MS);
+        self.settle_engine(host);
         if self.rng.random_bool(0.6) {
             self.kill_master_soon(host, 300);
         }

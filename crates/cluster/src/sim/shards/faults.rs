@@ -3,11 +3,12 @@
 use std::sync::Arc;
 
 use rand::RngExt;
-use redoubt_insync::{State, Terms};
+use redoubt_insync::{CopyId, State};
+use redoubt_simkit::time::MS;
+use redoubt_simnode::{Data, Disk};
 
 use super::Event;
 use super::disks::DETECTED;
-use super::store::{Dataset, Store};
 use crate::id::NodeId;
 use crate::insync::ShardRecord;
 use crate::members::{Key, Node};
@@ -57,11 +58,7 @@ impl World {
         world.trace = trace;
         let (faults_ms, calm) = (std::mem::take(&mut world.plan.faults_ms), world.rng.random_range(CALM_MS));
         world.run_until(world.now + calm, |_| false);
-        world.plan.faults_ms = faults_ms;
-        world.schedule(0, Fault::Any);
-        world.run_until(world.now + faults_ms, |world| world.shards.promise.is_over);
-        world.plan.faults_ms = 0;
-        let mut recovery_ms = world.recover();
+        let mut recovery_ms = world.suffer_faults(faults_ms);
         let is_biased = world.sets().bias.is_some();
         let outage_ms =
             (is_biased || world.rng.random_bool(LASTING_FAULTS)).then(|| world.check_service()).flatten();
@@ -75,15 +72,15 @@ impl World {
         if world.rng.random_bool(GIVEN_UP_HOSTS) {
             world.check_given_up_hosts();
         }
-        let promise = &world.shards.promise;
+        let (shards, promise) = (&world.shards, &world.shards.promise);
         Outcome {
             broken: world.checks.broken.clone(),
             replies: promise.replies,
             late_replies: promise.late_replies,
-            failovers: promise.failovers,
-            migrations: promise.migrations,
-            losses: promise.losses,
-            recoveries: promise.recoveries,
+            failovers: shards.failovers,
+            migrations: shards.migrations,
+            losses: shards.losses,
+            recoveries: shards.recoveries,
             cut_short: promise.is_over.into(),
             recovery_ms,
             outages: outage_ms.is_some().into(),
@@ -91,11 +88,20 @@ impl World {
         }
     }
 
+    /// Injects faults for a while, and requires the cluster to become whole afterwards. Returns how long that took.
+    pub(super) fn suffer_faults(&mut self, faults_ms: Ms) -> Ms {
+        self.plan.faults_ms = faults_ms;
+        self.schedule(0, Fault::Any);
+        self.run_until(self.now + faults_ms, |world| world.shards.promise.is_over);
+        self.plan.faults_ms = 0;
+        self.recover()
+    }
+
     /// Ends all faults, and requires the cluster to become whole. Returns how long that took.
     pub(super) fn recover(&mut self) -> Ms {
         let from = self.now;
         self.hosts.iter_mut().for_each(|host| host.stopped_until = host.stopped_until.min(from));
-        self.shards.stores.iter_mut().for_each(|store| store.uplink.lag_ms = 0);
+        self.nodes.iter_mut().for_each(|node| node.lag = 0);
         self.make_peace();
         while self.checks.broken.is_none() && !self.shards.promise.is_over {
             self.run_until(self.now + 200, |_| false);
@@ -105,7 +111,7 @@ impl World {
                     let bus = self
                         .bus(host)
                         .map(|bus| (bus.describe_nodes(false), bus.describe_insync(), &bus.insync));
-                    let Store { member, jobs, .. } = &self.shards.stores[host];
+                    let (member, jobs) = (self.nodes[host].member(), &self.shards.engines[host].jobs);
                     println!(
                         "host {host}: {bus:?}\n    {:?}\n    {:?}",
                         member.summary(),
@@ -126,7 +132,7 @@ impl World {
         let is_at_rest = is_running && !self.sets().toggles && self.is_whole().is_ok();
         if is_at_rest {
             // A choice that has come to nothing must not make a later failover pass for an accepted loss.
-            self.shards.promise.chosen.clear();
+            self.shards.chosen.clear();
         }
         is_at_rest
     }
@@ -134,26 +140,25 @@ impl World {
     /// Checks that all nodes name one master for each key, which has all its writes, and that all sets are complete.
     pub(super) fn is_whole(&self) -> Result<(), String> {
         let ours = || {
-            (0..self.hosts.len()).filter_map(|host| Some((host, self.bus(host)?, &self.shards.stores[host])))
+            (0..self.hosts.len()).filter_map(|host| Some((host, self.bus(host)?, &self.shards.engines[host])))
         };
-        for (host, bus, store) in ours() {
-            let me = store.member.summary();
+        for (host, bus, engine) in ours() {
+            let (node, me) = (&self.nodes[host], self.nodes[host].member().summary());
             // Nodes that have lost their volumes may have formed a shard that has no node at the serving site.
             let is_stranded =
                 bus.scene().nodes_of(bus.shard()).chain([bus.me]).all(|key| bus.scene().stands_by(key));
             let may_join = |(key, node): &(Key, &Node)| node.refusals && !bus.scene().stands_by(*key);
             let replicas = bus.members.replicas_of(bus.me).filter(may_join).count() as u32;
-            let is_led_by_redis = bus.members[bus.me].master().is_some_and(|key| !bus.members[key].refusals);
             let lacks = |record: &Arc<ShardRecord>| {
                 !is_stranded && record.replicas.len() as u32 != record.settings.target.min(replicas)
             };
-            let missing = match store.master {
+            let missing = match node.repl.link() {
                 _ if !bus.is_ok() || bus.members.len() != self.hosts.len() => {
                     "does not see the whole cluster"
                 }
-                _ if !store.jobs.migrations.jobs().is_empty() => "has a migration",
-                _ if store.master.is_none() != bus.members[bus.me].is_master() => "has two roles",
-                Some(_) if !store.uplink.is_up && !is_led_by_redis => "is not in sync",
+                _ if !engine.jobs.migrations.jobs().is_empty() => "has a migration",
+                _ if node.is_master() != bus.members[bus.me].is_master() => "has two roles",
+                Some(_) if !node.is_linked() => "is not in sync",
                 None if me.wish.is_some() || !matches!(me.state, State::Off | State::Serving) => {
                     "lacks a record"
                 }
@@ -175,11 +180,11 @@ impl World {
         }
         for key in 0..self.shards.keys.len() {
             let slot = self.first_slot(key);
-            let mut owners = ours().map(|(_, _, store)| store.map.owner(slot).map(|node| node.id));
+            let mut owners = ours().map(|(_, _, engine)| engine.map.owner(slot).map(|node| node.id));
             let owner = owners.next().flatten().filter(|first| owners.all(|owner| owner == Some(*first)));
             let owner = owner.ok_or_else(|| format!("the nodes differ on the owner of key {key}"))?;
-            let lacks = |store: &Store| !self.shards.promise.is_whole(key, &store.dataset.values[key]);
-            if ours().any(|(_, bus, store)| bus.id() == owner && lacks(store)) {
+            let lacks = |host: usize| !self.shards.promise.is_whole(slot, &self.nodes[host].data);
+            if ours().any(|(host, bus, _)| bus.id() == owner && lacks(host)) {
                 return Err(format!("the owner of key {key} lacks acknowledged writes"));
             }
         }
@@ -188,7 +193,7 @@ impl World {
 
     /// The newest record that any running node has for the shard of a host.
     pub(super) fn newest_record(&self, host: usize) -> Option<Arc<ShardRecord>> {
-        let shard = self.shards.stores[host].map.shard;
+        let shard = self.shards.engines[host].map.shard;
         let all = (0..self.hosts.len()).filter_map(|host| self.bus(host)).flat_map(|bus| &bus.insync.kept);
         let kept = all.filter(|(id, _)| crate::insync::shard_number(**id) == shard).map(|(_, kept)| kept);
         kept.max_by_key(|kept| (kept.epoch(), kept.told))?.in_force().cloned()
@@ -198,23 +203,33 @@ impl World {
     pub(super) fn has_slots_between_records(&self) -> bool {
         let records: Vec<_> = (0..self.hosts.len()).filter_map(|host| self.newest_record(host)).collect();
         let is_listed = |key| records.iter().any(|record| record.slots.contains(self.first_slot(key)));
-        self.shards.promise.has_handed_over && !(0..self.shards.keys.len()).all(is_listed)
+        self.shards.has_handed_over && !(0..self.shards.keys.len()).all(is_listed)
     }
 
     /// The hosts that hold a copy of a record's set, in memory or on their disks.
     pub(super) fn members_of(&self, record: &ShardRecord) -> Vec<usize> {
-        let copy = |host: usize| match &self.shards.stores[host] {
-            store if self.hosts[host].machine.is_some() => Some(store.member.copy()),
-            store => store.files.claim,
-        };
-        (0..self.hosts.len()).filter(|host| copy(*host).is_some_and(|copy| record.has(copy))).collect()
+        (0..self.hosts.len())
+            .filter(|host| self.nodes[*host].copy().is_some_and(|copy| record.has(copy)))
+            .collect()
     }
 
     pub(super) fn is_last_member(&self, host: usize) -> bool {
+        self.plan.sets.is_some() && self.was_last_member(host, self.nodes[host].member().copy())
+    }
+
+    /// Whether no other host has a copy of the set, to which this one belongs or has belonged as `copy`.
+    fn was_last_member(&self, host: usize, copy: CopyId) -> bool {
         self.newest_record(host).is_some_and(|record| {
-            record.has(self.shards.stores[host].member.copy())
-                && self.members_of(&record).iter().all(|other| *other == host)
+            record.has(copy) && self.members_of(&record).iter().all(|other| *other == host)
         })
+    }
+
+    /// Whether the last member of a set loses acknowledged writes if the data that it `had` are replaced `by` others.
+    pub(in crate::sim) fn loses_last_copy(&self, host: usize, copy: CopyId, had: &Data, by: &Data) -> bool {
+        let (promise, mut slots) = (&self.shards.promise, had.keys());
+        let is_own = |slot| self.newest_record(host).is_some_and(|record| record.slots.contains(slot));
+        self.was_last_member(host, copy)
+            && slots.any(|slot| is_own(slot) && promise.is_whole(slot, had) && !promise.is_whole(slot, by))
     }
 
     /// The running hosts of the shard of a host, by their own word.
@@ -270,7 +285,7 @@ impl World {
     /// Stops a process, with a client's command as the first thing that it will see afterwards.
     fn stop_with_command(&mut self, host: usize, for_ms: Ms) {
         self.hosts[host].stopped_until = self.now + for_ms;
-        self.shards.stores[host].reads_until = self.now + for_ms + 1;
+        self.shards.engines[host].reads_until = self.now + for_ms + 1;
         self.tell_engine_first(host, Event::Command);
         self.note(host, "stands still");
     }
@@ -291,12 +306,13 @@ impl World {
             return true;
         }
         let timeout = self.plan.node_timeout_ms;
-        let (long, store) = (self.rng.random_range(10..3 * timeout), &mut self.shards.stores[host]);
+        let (long, has_file) = (self.rng.random_range(10..3 * timeout), self.has_file(host));
+        let node = &mut self.nodes[host];
         match self.rng.random_range(0..38) {
-            0 | 25 => store.uplink.lag_ms = if store.uplink.lag_ms == 0 { long / 6 } else { 0 },
-            1 => store.busy_until = self.now + long / 2,
+            0 | 25 => node.lag = if node.lag == 0 { long / 6 * MS } else { 0 },
+            1 => self.shards.engines[host].busy_until = self.now + long / 2,
             2 => self.force_full_sync(host),
-            3 if !store.has_file => store.files.dataset = store.dataset.clone(),
+            3 if !has_file => node.save(),
             4..=5 => self.lose_files(host),
             6 if self.plan.classic == 0 => {
                 let other = self.rng.random_range(0..self.hosts.len());
@@ -323,7 +339,7 @@ impl World {
     /// Cuts the master of a host's shard off with its clients. The host may be told to take over at once.
     fn isolate_master(&mut self, host: usize, for_ms: Ms) {
         let Some(master) = self.master_of(host) else { return };
-        self.shards.stores[master].reads_until = self.now + for_ms * Ms::from(self.rng.random_bool(0.7));
+        self.shards.engines[master].reads_until = self.now + for_ms * Ms::from(self.rng.random_bool(0.7));
         if self.plan.down_on_refused_ms > 0 && self.rng.random_bool(0.5) {
             self.reject(&[master]);
         } else {
@@ -340,14 +356,14 @@ impl World {
     pub(super) fn fail_over_twice(&mut self, host: usize) {
         let Some(master) = self.master_of(host) else { return };
         let long = 2 * self.plan.node_timeout_ms;
-        self.shards.stores[master].reads_until = self.now + long;
+        self.shards.engines[master].reads_until = self.now + long;
         self.net.routes.partition([master]);
         self.note(master, "is cut off");
         self.schedule(long, Fault::Heal);
         let mut delay = 0;
         for replica in self.shard_hosts(host).into_iter().filter(|other| *other != master) {
             // The master's lease stays long, and the failovers are quick.
-            self.shards.stores[replica].uplink.lag_ms = 0;
+            self.nodes[replica].lag = 0;
             self.tell_engine(replica, delay, Event::Force);
             delay += self.rng.random_range(20..self.plan.node_timeout_ms / 3);
         }
@@ -374,20 +390,18 @@ impl World {
         {
             return;
         }
-        let older = self.shards.stores[host].files.dataset.clone();
+        let older = self.nodes[host].disk.synced_point();
         self.kill_for_a_while(host);
         if self.rng.random_bool(0.3) {
             let damage = DETECTED[self.rng.random_range(0..DETECTED.len())];
             return self.damage_files(host, damage, older);
         }
-        let (what, keys) = (self.rng.random_range(0..4), self.shards.keys.len());
-        let files = &mut self.shards.stores[host].files;
+        let what = self.rng.random_range(0..4);
         if what != 0 {
-            (files.dataset, files.terms, files.claim) = (Dataset::empty(keys), Terms::default(), None);
-            files.file_of = None;
+            self.nodes[host].disk = Disk::default();
         }
         if what != 1 {
-            files.records.clear();
+            self.hosts[host].records.clear();
         }
         if what >= 2 {
             self.hosts[host].file.clear();

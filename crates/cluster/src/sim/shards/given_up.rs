@@ -44,9 +44,8 @@ impl World {
     }
 
     fn serves_keys(&self, host: usize) -> bool {
-        let store = &self.shards.stores[host];
-        let has_key = (0..self.shards.keys.len()).any(|key| store.is_routed_here(self.first_slot(key)));
-        self.bus(host).is_some() && has_key && store.member.may_serve().is_ok()
+        let has_key = (0..self.shards.keys.len()).any(|key| self.is_routed_here(host, self.first_slot(key)));
+        self.bus(host).is_some() && has_key && self.nodes[host].member().may_serve().is_ok()
     }
 
     pub(super) fn ever_serves(&mut self, hosts: &[usize], within: Ms) -> bool {
@@ -59,11 +58,10 @@ impl World {
 
 #[test]
 fn hosts_that_were_given_up_stop_when_they_reach_the_survivor_and_keep_their_data() {
-    let mut world = World::with_whole_sets(1, plan(1, 2));
-    world.shards.stores.iter_mut().for_each(|store| store.has_file = true);
+    let mut world = World::with_whole_sets(1, super::healing::with_files(1, 2, false));
     let member = world.member_of_first_shard();
     let (given_up, survivor) = ([0, member], 3 - member);
-    let copies = |world: &World| given_up.map(|host| world.shards.stores[host].member.copy());
+    let copies = |world: &World| given_up.map(|host| world.nodes[host].member().copy());
     let before = copies(&world);
     assert!(world.give_up(&given_up, survivor));
 
@@ -100,5 +98,5 @@ fn a_shard_whose_slots_were_given_away_stops_when_it_reaches_their_owner() {
     world.net.heal();
     world.run_until(world.now + 3000, |_| false);
     assert!(!world.ever_serves(&[2, 5], 15_000));
-    assert!(world.shards.stores[0].is_routed_here(world.first_slot(4)));
+    assert!(world.is_routed_here(0, world.first_slot(4)));
 }

@@ -1,6 +1,8 @@
 //! Stories of shards that heal by themselves: after a crash, on a sick host, behind a firewall, and after a power cut.
 
 use redoubt_history::Cause;
+use redoubt_simkit::time::MS;
+use redoubt_simnode::{Chain, Damage, Disk, Node};
 
 use super::Sets;
 use super::stories::plan;
@@ -44,14 +46,20 @@ impl World {
         self.history.iter().filter_map(|failover| failover.cause).collect()
     }
 
-    /// Cuts the power of all hosts. The file of `fullest` has everything, and the others lack the last two seconds.
-    fn lose_power_with(&mut self, fullest: usize) {
-        let older: Vec<_> = self.shards.stores.iter().map(|store| store.dataset.clone()).collect();
+    /// Cuts the power of all hosts. The files of the `fullest` have everything, and the others lack the last two seconds.
+    fn lose_power_with(&mut self, fullest: &[usize]) {
+        let older = Vec::from_iter(self.nodes.iter().map(Node::point));
         self.wait(2000);
+        let are_equal = |world: &World| {
+            fullest.iter().all(|host| world.nodes[*host].data == world.nodes[fullest[0]].data)
+        };
+        assert!(self.run_until(self.now + 1000, are_equal));
         for (host, older) in older.into_iter().enumerate() {
+            self.nodes[host].save();
             self.kill(host, false);
-            let store = &mut self.shards.stores[host];
-            store.files.dataset = if host == fullest { store.dataset.clone() } else { older };
+            if !fullest.contains(&host) {
+                self.nodes[host].disk.suffer(Damage::Silent(older));
+            }
         }
     }
 }
@@ -185,12 +193,12 @@ fn a_master_without_replicas_gets_a_spare_from_another_zone() {
 #[test]
 fn slots_wait_until_their_target_has_the_zones_that_it_demands() {
     let mut world = World::in_service(8, Plan { zones: 1, ..plan(2, 1) });
-    world.shards.stores[1].member.set_zone("zone-0", 2);
+    world.nodes[1].repl.feed.insync.set_zone("zone-0", 2);
     world.wait(500);
     world.move_key(0, 0, 1);
-    let has_moved = |world: &World| world.shards.stores[1].is_routed_here(0);
-    assert!(!world.run_until(world.now + 500, has_moved) && world.shards.stores[0].is_routed_here(0));
-    world.shards.stores[3].member.set_zone("far", 2);
+    let has_moved = |world: &World| world.is_routed_here(1, 0);
+    assert!(!world.run_until(world.now + 500, has_moved) && world.is_routed_here(0, 0));
+    world.nodes[3].repl.feed.insync.set_zone("far", 2);
     assert!(world.run_until(world.now + 3000, has_moved));
 }
 
@@ -198,7 +206,7 @@ fn slots_wait_until_their_target_has_the_zones_that_it_demands() {
 fn after_a_power_cut_the_fullest_copy_goes_on_and_the_history_says_so() {
     for fullest in 0..3 {
         let mut world = World::in_service(9, with_files(1, 2, true));
-        world.lose_power_with(fullest);
+        world.lose_power_with(&[fullest]);
         (0..3).for_each(|host| world.start(host));
         world.wait(3000);
         assert_eq!((world.master_of(0), world.causes()), (Some(fullest), vec![Cause::PowerCut]));
@@ -213,7 +221,7 @@ fn after_a_power_cut_a_spare_is_waited_for_a_while_and_a_member_for_ever() {
         let mut world = World::in_service(10, with_files(3, 2, true));
         let member = world.member_of_first_shard();
         let away = if is_spare { 9 - member } else { member };
-        world.lose_power_with(away);
+        world.lose_power_with(&[away]);
         (0..9).filter(|host| *host != away).for_each(|host| world.start(host));
         world.wait(9000);
         assert_eq!(world.master_of(0).map(|host| world.bus(host).unwrap().serves_set()), Some(false));
@@ -232,10 +240,9 @@ fn nothing_is_decided_without_the_directive_or_for_a_member_that_returns_empty()
     for recovers in [false, true] {
         let mut world = World::in_service(11, with_files(1, 2, recovers));
         let member = world.member_of_first_shard();
-        world.lose_power_with(member);
+        world.lose_power_with(&[member]);
         if recovers {
-            let files = &mut world.shards.stores[member].files;
-            (files.dataset, files.file_of) = (super::store::Dataset::empty(2), None);
+            world.nodes[member].disk = Disk::default();
         }
         (0..3).for_each(|host| world.start(host));
         assert_eq!(world.outage(30_000), None);
@@ -245,7 +252,7 @@ fn nothing_is_decided_without_the_directive_or_for_a_member_that_returns_empty()
 #[test]
 fn a_loss_is_accepted_only_on_the_fullest_copy_and_is_on_record_although_the_master_stays() {
     let mut world = World::in_service(12, with_files(1, 2, false));
-    world.lose_power_with(0);
+    world.lose_power_with(&[0]);
     (0..3).for_each(|host| world.start(host));
     world.wait(3000);
     let refusal = world.command(1, Command::Failover(Takeover::AcceptLoss)).unwrap_err();
@@ -260,7 +267,7 @@ fn a_loss_is_accepted_only_on_the_fullest_copy_and_is_on_record_although_the_mas
 fn after_a_power_cut_a_spare_is_waited_for_as_long_as_it_loads() {
     let mut world = World::in_service(13, with_files(1, 2, true));
     let spare = 3 - world.member_of_first_shard();
-    world.lose_power_with(spare);
+    world.lose_power_with(&[spare]);
     (0..3).for_each(|host| world.start(host));
     world.ask(spare, |bus, now| bus.set_loading(now, true));
     assert_eq!(world.outage(20_000), None);
@@ -273,8 +280,7 @@ fn after_a_power_cut_a_spare_is_waited_for_as_long_as_it_loads() {
 fn after_a_power_cut_nobody_waits_for_an_equal_copy_that_may_not_take_over() {
     for barred in [1, 2] {
         let mut world = World::in_service(14, with_files(1, 2, true));
-        world.lose_power_with(1);
-        world.shards.stores[2].files.dataset = world.shards.stores[1].files.dataset.clone();
+        world.lose_power_with(&[1, 2]);
         (0..3).for_each(|host| world.start(host));
         world.ask(barred, |bus, now| {
             bus.configure(now, crate::Config { replica_no_failover: true, ..bus.config.clone() })
@@ -287,8 +293,7 @@ fn after_a_power_cut_nobody_waits_for_an_equal_copy_that_may_not_take_over() {
 #[test]
 fn after_a_power_cut_nobody_waits_for_an_equal_copy_on_a_sick_master() {
     let mut world = World::in_service(15, with_files(1, 2, true));
-    world.lose_power_with(0);
-    world.shards.stores[1].files.dataset = world.shards.stores[0].files.dataset.clone();
+    world.lose_power_with(&[0, 1]);
     world.start(0);
     world.fall_ill(0, Kind::DiskFull, FOR_EVER);
     world.wait(200);
@@ -306,7 +311,7 @@ fn a_loss_that_is_accepted_without_a_majority_outranks_what_the_others_have_reco
     world.command(member, Command::Forget(spare)).unwrap();
     world.accept_loss_on(member);
     assert!(world.outage(5000).is_some());
-    let epoch = world.shards.stores[member].member.status().epoch;
+    let epoch = world.nodes[member].member().status().epoch;
     assert!(epoch > redoubt_insync::record::EPOCHS_WITHOUT_MAJORITY, "{epoch}");
 }
 
@@ -328,7 +333,7 @@ fn a_master_that_restarts_without_its_copy_is_replaced_although_only_a_spare_hea
     world.net.routes.cut(0, member);
     world.net.routes.cut(member, 0);
     world.kill(0, false);
-    world.shards.stores[0].files.claim = None;
+    world.nodes[0].disk.suffer(Damage::NoProof);
     world.start(0);
     assert!(world.outage(10_000).is_some(), "{}", world.says(member, "why"));
     assert_eq!(world.master_of(member), Some(member));
@@ -409,11 +414,11 @@ fn a_member_that_is_ahead_of_its_restarted_master_takes_over_at_once_also_after_
     for (masters, replicas, kills_all) in [(1, 2, false), (1, 2, true), (3, 1, false), (3, 1, true)] {
         let mut world =
             World::in_service(29, Plan { node_timeout_ms: 3000, ..with_files(masters, replicas, true) });
-        let (member, older) = (world.member_of_first_shard(), world.shards.stores[0].dataset.clone());
+        let (member, older) = (world.member_of_first_shard(), world.nodes[0].point());
         world.wait(1000);
         let victims = if kills_all { world.hosts.len() } else { 1 };
         (0..victims).for_each(|host| world.kill(host, true));
-        world.shards.stores[0].files.dataset = older;
+        world.nodes[0].disk.suffer(Damage::Silent(older));
         (0..victims).for_each(|host| world.start(host));
         assert!(world.outage(500).is_some(), "{masters} shards: {}", world.says(0, "why"));
         assert_eq!((world.master_of(member), world.causes()), (Some(member), vec![Cause::Restarted]));
@@ -424,10 +429,12 @@ fn a_member_that_is_ahead_of_its_restarted_master_takes_over_at_once_also_after_
 #[test]
 fn a_restarted_master_goes_on_if_the_member_that_is_ahead_does_not() {
     let mut world = World::in_service(30, with_files(3, 1, true));
+    // The member gets a change of which no client is told, and the master's disk loses it.
+    let older = world.nodes[0].point();
+    world.nodes[0].change(world.now * MS, |data| data.set(1, Chain::default().grown()));
+    world.settle_engine(0);
     world.kill(0, true);
-    world.shards.stores[3].dataset.stream.grow();
-    world.shards.stores[3].dataset.stream.grow();
-    world.settle_engine(3);
+    world.nodes[0].disk.suffer(Damage::Silent(older));
     world.hosts[3].bad_disk_until = FOR_EVER;
     world.start(0);
     world.wait(3000);
@@ -449,10 +456,10 @@ fn a_member_that_shuts_down_does_not_replace_its_stalled_master() {
 #[test]
 fn a_master_whose_host_boots_long_before_the_others_still_gives_way_to_the_member_that_is_ahead() {
     let mut world = World::in_service(32, with_files(1, 2, true));
-    let (member, older) = (world.member_of_first_shard(), world.shards.stores[0].dataset.clone());
+    let (member, older) = (world.member_of_first_shard(), world.nodes[0].point());
     world.wait(1000);
     (0..3).for_each(|host| world.kill(host, true));
-    world.shards.stores[0].files.dataset = older;
+    world.nodes[0].disk.suffer(Damage::Silent(older));
     world.start(0);
     world.wait(20_000);
     world.start(3 - member);

@@ -1,15 +1,14 @@
 //! The driver of an engine's migrations. The keys of a migration travel with its requests.
 
 use std::collections::BTreeMap;
+use std::rc::Rc;
 
 use rand::RngExt;
-use redoubt_insync::Member;
+use redoubt_simkit::time::MS;
+use redoubt_simnode::{Chain, Node};
 use redoubt_wire::slot_set::SlotSet;
 
 use super::Event;
-use super::links::Feed;
-use super::promise::Chain;
-use super::store::{Dataset, Store};
 use crate::Ms;
 use crate::id::NodeId;
 use crate::migration::{
@@ -26,54 +25,56 @@ pub(super) struct Jobs {
     pending: Vec<((usize, u64), Pending)>,
 }
 
-/// The parts of an engine that migrations see.
+/// The records of migrations in a node's data.
+pub(super) fn records_in(data: &redoubt_simnode::Data) -> &[Record] {
+    data.note.as_ref().and_then(|note| note.downcast_ref::<Vec<Record>>()).map_or(&[], Vec::as_slice)
+}
+
+/// Puts `records` into a master's data.
+pub(super) fn note_records(node: &mut Node, now: Ms, records: &[Record]) {
+    node.change(now * MS, |data| data.note = Some(Rc::new(records.to_vec())));
+    node.repl.feed.request_acks();
+}
+
+/// A data node as migrations see it.
 struct View<'a> {
-    dataset: &'a mut Dataset,
-    member: &'a Member,
-    feeds: &'a BTreeMap<usize, Feed>,
-    /// The hosts at the other site.
-    standby: std::ops::Range<usize>,
-    is_master: bool,
-    is_paused: bool,
-    first_slots: Vec<u16>,
+    node: &'a mut Node,
+    now: Ms,
 }
 
 impl Data for View<'_> {
     fn is_master(&self) -> bool {
-        self.is_master
+        self.node.is_master()
     }
 
     fn may_write(&self) -> bool {
-        self.is_master && !self.is_paused && !self.member.is_waiting()
+        self.node.is_master() && !self.node.is_paused(self.now * MS) && !self.node.member().is_waiting()
     }
 
     fn note(&mut self, records: &[Record]) -> Mark {
         assert!(self.may_write());
-        self.dataset.records = records.to_vec();
-        self.dataset.stream.grow();
-        self.dataset.offset()
+        note_records(self.node, self.now, records);
+        self.node.offset()
     }
 
     fn is_kept(&self, mark: Mark, replicas: usize) -> bool {
-        self.feeds.values().filter(|feed| feed.acknowledged.0 >= mark).count() >= replicas
+        self.node.repl.feed.count_acks(mark) >= replicas
     }
 
     fn is_kept_by_standby(&self, mark: Mark, nodes: usize) -> bool {
-        self.feeds.range(self.standby.clone()).filter(|(_, feed)| feed.acknowledged.0 >= mark).count()
-            >= nodes
+        self.node.repl.feed.has_standby_acked(mark, nodes)
     }
 
     fn lacks_zone(&self) -> bool {
-        self.member.lacks_zone()
+        self.node.member().lacks_zone()
     }
 
     fn is_kept_by_set(&self, mark: Mark) -> bool {
-        self.member.is_kept(mark)
+        self.node.member().is_kept(mark)
     }
 
     fn first_with_keys(&self, slots: &SlotSet) -> Option<u16> {
-        let mut keys = self.first_slots.iter().zip(&self.dataset.values);
-        keys.find(|(slot, value)| slots.contains(**slot) && value.len() > 0).map(|(slot, _)| *slot)
+        self.node.data.keys().filter(|slot| slots.contains(*slot)).min()
     }
 }
 
@@ -85,20 +86,31 @@ impl World {
         act: impl FnOnce(&mut Migrations, &mut Host<'_>) -> R,
     ) -> Option<R> {
         self.take_orders(host);
-        let first_slots = (0..self.shards.keys.len()).map(|key| self.first_slot(key)).collect();
-        let (now, all) = (self.hosts[host].clock(self.now), self.plan.nodes());
-        let standby = if self.plan.site_of(host) == 0 { all / 2..all } else { 0..all / 2 };
+        let now = self.hosts[host].clock(self.now);
         let Some(crate::sim::machine::Machine::Ours(bus)) = &mut self.hosts[host].machine else {
             return None;
         };
-        let Store { jobs, dataset, member, feeds, master, paused_until, .. } = &mut self.shards.stores[host];
-        let (is_master, is_paused) = (master.is_none(), *paused_until > now.ms);
-        let data = &mut View { dataset, member, feeds, standby, is_master, is_paused, first_slots };
-        let result =
-            act(&mut jobs.migrations, &mut Host { bus, data, now, timeout_ms: 3000, pause_timeout_ms: 1000 });
+        let data = &mut View { node: &mut self.nodes[host], now: now.ms };
+        let migrations = &mut self.shards.engines[host].jobs.migrations;
+        let result = act(migrations, &mut Host { bus, data, now, timeout_ms: 3000, pause_timeout_ms: 1000 });
         self.ask(host, |_, _| ());
         self.take_orders(host);
         Some(result)
+    }
+
+    /// The slots of the migrations that a host's data have a record of.
+    pub(super) fn recorded_slots(&self, host: usize) -> SlotSet {
+        records_in(&self.nodes[host].data).iter().flat_map(|record| record.slots.iter()).collect()
+    }
+
+    /// Gives a host's migrations the records in its data, if replication or a reset has changed those.
+    pub(super) fn load_migrations(&mut self, host: usize) {
+        let (node, migrations) = (&self.nodes[host], &mut self.shards.engines[host].jobs.migrations);
+        let is_copy = !node.is_master() || node.data.changes.is_empty();
+        if node.is_running() && is_copy && migrations.records() != records_in(&node.data) {
+            migrations.load(records_in(&node.data).to_vec());
+            self.with_migrations(host, |migrations, host| migrations.defend(host.bus));
+        }
     }
 
     pub(super) fn take_request(
@@ -106,25 +118,28 @@ impl World {
         host: usize,
         from: (usize, u64),
         request: Request,
-        values: Vec<(usize, Chain)>,
+        values: Vec<(u16, Chain)>,
     ) {
         self.take_orders(host);
-        let (now, store) = (self.hosts[host].clock(self.now), &mut self.shards.stores[host]);
-        if let Ok(job) = store.jobs.migrations.receiving(request.name) {
-            if store.paused_until > now.ms || store.master.is_some() || store.member.is_waiting() {
-                job.fail(now, "paused");
-            } else {
-                // The keys arrive in order, as on one connection, so an older request changes none.
-                let is_newer = |(key, value): &(usize, Chain)| value.len() > store.dataset.values[*key].len();
-                let newer: Vec<_> = values.into_iter().filter(is_newer).collect();
-                newer.into_iter().for_each(|(key, value)| store.dataset.set(key, value));
+        let (now, jobs) = (self.hosts[host].clock(self.now), &mut self.shards.engines[host].jobs);
+        let view = View { node: &mut self.nodes[host], now: now.ms };
+        match jobs.migrations.receiving(request.name) {
+            Ok(job) if !view.may_write() => job.fail(now, "paused"),
+            Ok(_) => {
+                for (slot, value) in values {
+                    // The keys arrive in order, as on one connection, so an older request changes none.
+                    if value.len() > view.node.data.value(slot).len() {
+                        view.node.change(now.ms * MS, |data| data.set(slot, value.clone()));
+                    }
+                }
             }
+            Err(_) => {}
         }
-        store.jobs.pending.push((from, request.into()));
+        jobs.pending.push((from, request.into()));
     }
 
     pub(super) fn take_answer(&mut self, host: usize, number: u64, answer: Answer) {
-        let asked = &mut self.shards.stores[host].jobs.asked;
+        let asked = &mut self.shards.engines[host].jobs.asked;
         let Some((name, (_, verb, _))) =
             asked.iter().find(|(_, asked)| asked.0 == number).map(|(name, asked)| (*name, *asked))
         else {
@@ -132,8 +147,8 @@ impl World {
         };
         asked.remove(&name);
         self.trace_engine(host, || format!("{verb:?} of {name:?} is answered {answer:?}"));
-        self.shards.promise.migrations += u64::from(verb == Verb::Done);
-        self.shards.promise.has_handed_over |= answer == Answer::Taken || verb == Verb::Done;
+        self.shards.migrations += u64::from(verb == Verb::Done);
+        self.shards.has_handed_over |= answer == Answer::Taken || verb == Verb::Done;
         self.with_migrations(host, |all, host| {
             let is_synced = verb == Verb::Sync && answer == Answer::Ok;
             match (verb, answer) {
@@ -149,13 +164,12 @@ impl World {
 
     /// Answers the requests that can be answered, and takes a step in each job.
     pub(super) fn drive_jobs(&mut self, host: usize) {
-        for (from, mut pending) in std::mem::take(&mut self.shards.stores[host].jobs.pending) {
+        for (from, mut pending) in std::mem::take(&mut self.shards.engines[host].jobs.pending) {
             match self.with_migrations(host, |all, host| all.answer(host, &mut pending)) {
                 Some(Ok(answer)) => {
                     // A snapshot of this moment has the record "taken", long after the migration.
                     if answer == Answer::Taken && self.rng.random_bool(0.5) {
-                        let store = &mut self.shards.stores[host];
-                        store.files.dataset = store.dataset.clone();
+                        self.nodes[host].save();
                     }
                     if answer == Answer::Taken {
                         self.meet_doom(host);
@@ -164,15 +178,15 @@ impl World {
                     self.tell_engine(from.0, delay, Event::Answer(host, from.1, answer));
                 }
                 // A request is given up when its sender has.
-                _ if self.shards.stores[from.0].jobs.asked.values().all(|asked| asked.0 != from.1)
+                _ if self.shards.engines[from.0].jobs.asked.values().all(|asked| asked.0 != from.1)
                     && self.now.is_multiple_of(3) => {}
-                _ => self.shards.stores[host].jobs.pending.push((from, pending)),
+                _ => self.shards.engines[host].jobs.pending.push((from, pending)),
             }
         }
         let names: Vec<Name> =
-            self.shards.stores[host].jobs.migrations.jobs().iter().map(|job| job.name).collect();
+            self.shards.engines[host].jobs.migrations.jobs().iter().map(|job| job.name).collect();
         for name in names {
-            match self.shards.stores[host].jobs.asked.get(&name) {
+            match self.shards.engines[host].jobs.asked.get(&name) {
                 Some(&(number, _, until)) if until <= self.now => {
                     self.take_answer(host, number, Answer::Refused("timeout".into()))
                 }
@@ -202,13 +216,14 @@ impl World {
     }
 
     fn send_request(&mut self, host: usize, to: NodeId, request: Request) {
-        let (number, delay) = (self.fresh_number(), self.latency());
+        self.shards.requests += 1;
+        let (number, delay) = (self.shards.requests, self.latency());
         let carries_keys = matches!(request.verb, Verb::Save | Verb::Sync | Verb::Take);
         let keys = if carries_keys { self.keys_in(&request.slots) } else { Vec::new() };
-        let store = &mut self.shards.stores[host];
-        store.jobs.asked.insert(request.name, (number, request.verb, self.now + self.plan.node_timeout_ms));
-        let values = keys.into_iter().map(|key| (key, store.dataset.values[key].clone())).collect();
-        let ip = store.map.endpoint(to).map(|node| node.ip.clone());
+        let values = keys.into_iter().map(|key| (self.first_slot(key), self.value(host, key))).collect();
+        let engine = &mut self.shards.engines[host];
+        engine.jobs.asked.insert(request.name, (number, request.verb, self.now + self.plan.node_timeout_ms));
+        let ip = engine.map.endpoint(to).map(|node| node.ip.clone());
         if let Some(to) = ip.and_then(|ip| self.host_at(&ip)) {
             if request.verb == Verb::Take {
                 self.plan_ambush(host, 0.15, 0);

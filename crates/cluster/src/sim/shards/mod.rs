@@ -1,8 +1,8 @@
-//! Runs in which shards have in-sync sets. Each host then has a model of the engine around the real state machines of
-//! the set and of migrations, in the place of the small one in `data`.
+//! The engines of the hosts, and the runs in which shards have in-sync sets.
 //!
-//! Clients read and write at every node that takes itself for a slot's master, and `promise` checks that all replies fit
-//! one history, and `votes` checks the seats. `store` is a node's engine, `links` its replication, and `jobs` its migrations.
+//! An `engine` is a data node of `redoubt_simnode` that takes its bus's `orders`, and has `jobs` for the real state machine of
+//! migrations. Clients read and write at every node that takes itself for a slot's master. With sets, all replies have to fit
+//! one history, and `votes` checks the seats.
 //! `faults` adds to the usual faults, `power` has power cuts, `disks` damaged files, `alone` masters
 //! without a replica, and `given_up` hosts that return after a
 //! recovery. `service` checks that writes resume under faults that last, and `operator` changes the cluster and repairs what
@@ -18,15 +18,14 @@
 mod alone;
 mod biases;
 mod disks;
-mod doubts;
+mod engine;
 mod faults;
 mod given_up;
 mod healing;
 mod jobs;
-mod links;
 mod operator;
+mod orders;
 mod power;
-mod promise;
 mod reboots;
 mod service;
 mod silent_hosts;
@@ -34,30 +33,31 @@ mod sites;
 mod size;
 mod slot_maps;
 mod sparse;
-mod start;
-mod store;
 mod stories;
 mod takeovers;
 mod tests;
 mod votes;
 
+use std::collections::BTreeMap;
+
 use rand::{RngExt, SeedableRng};
 use rand_xoshiro::Xoshiro256PlusPlus;
 use redoubt_insync::{CopyId, Settings};
+use redoubt_simkit::time::MS;
+use redoubt_simnode::{Chain, Datasets, Exception, Promise};
 use redoubt_wire::slot_set::SlotSet;
 use redoubt_wire::slots::SLOT_COUNT;
 
-use self::promise::Promise;
+use self::engine::Engine;
 pub(super) use self::silent_hosts::Watch;
 pub(super) use self::sites::site;
-use self::store::Store;
 use super::machine::Machine;
 use super::plan::Plan;
 use super::world::World;
 use crate::migration::{Answer, Request};
 use crate::{Cluster, Command, Ms, Takeover};
 
-/// The interval at which clients send commands, and at which the engines' timers run.
+/// The interval at which clients send commands.
 pub(super) const TICK_MS: Ms = 40;
 
 /// The part of a plan that concerns in-sync sets.
@@ -71,6 +71,8 @@ pub(crate) struct Sets {
     pub durable: f64,
     /// The share of nodes with an append-only file that outlives a kill, but loses its end in a power cut.
     pub with_file: f64,
+    /// The longest time of a sync, and that in which a snapshot is made or loaded.
+    pub file_ms: (Ms, Ms),
     /// `recover-after-power-cut`.
     pub recovers: bool,
     /// `sync-when-alone`.
@@ -86,22 +88,30 @@ pub(crate) struct Sets {
     pub mistake: Option<redoubt_insync::Mistake>,
 }
 
-/// The state that runs with in-sync sets add to the world.
+/// The engines, and what the rules about in-sync sets have noted.
 #[derive(Debug, Default)]
 pub(super) struct Shards {
-    stores: Vec<Store>,
+    engines: Vec<Engine>,
     /// The slots of each key. A key stands for all keys of its slots, which only move together.
     keys: Vec<SlotSet>,
     promise: Promise,
-    /// The stream at each write that a set has acknowledged, also if a loss was accepted since.
-    told_of: Vec<promise::Chain>,
+    /// The copies that were chosen whatever they lack, and that were not told a record since.
+    chosen: BTreeMap<CopyId, Exception>,
+    /// A source has given slots away, although its migration may never have ended.
+    has_handed_over: bool,
     /// The keys that nodes have set aside since other shards own their slots, with their values.
-    aside: Vec<(usize, promise::Chain)>,
+    aside: Vec<(usize, Chain)>,
     votes: votes::Votes,
-    /// The copies as which nodes have started after a power cut, with their files.
-    returned_files: Vec<CopyId>,
-    /// The last number given to a connection or a request.
-    numbers: u64,
+    /// The copies as which nodes have started.
+    started_copies: Vec<CopyId>,
+    /// The last number given to a request.
+    requests: u64,
+    failovers: u64,
+    migrations: u64,
+    /// The losses that the operator has accepted, or that a power cut has caused.
+    losses: u64,
+    /// The number of times that a shard has tried to go on by itself after a power cut.
+    recoveries: u64,
 }
 
 /// An event for a host's engine.
@@ -109,8 +119,6 @@ pub(super) struct Shards {
 pub(super) enum Event {
     /// The engine takes the orders of its bus.
     Orders,
-    /// The timer of the engine's part in the set fires.
-    Timer,
     /// A client's command arrives.
     Command,
     /// A fault hits the host in the middle of a change.
@@ -119,10 +127,8 @@ pub(super) enum Event {
     Restart,
     /// An operator tells the host to take over without its master's consent.
     Force,
-    /// A packet of replication arrives from a host, on a connection.
-    Packet(usize, u64, links::Word),
     /// A migration's request arrives from a host, with its number and the keys that precede it.
-    Request(usize, u64, Request, Vec<(usize, promise::Chain)>),
+    Request(usize, u64, Request, Vec<(u16, Chain)>),
     Answer(usize, u64, Answer),
     /// A write of `nodes.conf.insync` reaches the disk, unless it fails.
     Written {
@@ -147,10 +153,11 @@ impl Plan {
             _ => 1 + usize::from(masters < 7 && rng.random_bool(0.2)),
         };
         let toggles = rng.random_bool(0.2);
-        let target = if toggles && rng.random_bool(0.5) { 0 } else { rng.random_range(1..=2) };
+        // Each setting is mostly the one that `redoubtctl init` writes.
+        let target = if toggles && rng.random_bool(0.5) { 0 } else { [1, 1, 2][rng.random_range(0..3)] };
         let settings =
             Settings { target, min: u32::from(target > 0 && rng.random_bool(0.1)), ..Settings::default() };
-        let durable = [0.0, 0.5, 1.0][rng.random_range(0..3)];
+        let durable = [0.0, 0.0, 0.0, 0.5, 1.0][rng.random_range(0..5)];
         Plan {
             masters,
             replicas,
@@ -162,9 +169,10 @@ impl Plan {
                 settings,
                 toggles,
                 durable,
-                with_file: [0.0, 0.5, 1.0, 1.0][rng.random_range(0..4)],
+                with_file: [0.0, 0.5, 1.0, 1.0, 1.0][rng.random_range(0..5)],
+                file_ms: (30, 150),
                 recovers: !toggles && rng.random_bool(0.7),
-                syncs_alone: seed % 2 == 1,
+                syncs_alone: !seed.is_multiple_of(3),
                 has_plain_reads: seed.is_multiple_of(4),
                 slow_links: [0.0, 0.0, 0.9][rng.random_range(0..3)],
                 reckless: 0.1,
@@ -188,13 +196,8 @@ impl World {
         let half = SLOT_COUNT / self.plan.masters as u16 / 2;
         starts = starts.into_iter().flat_map(|first| [first, first + half]).chain([SLOT_COUNT]).collect();
         self.shards.keys = starts.windows(2).map(|ends| (ends[0]..ends[1]).collect()).collect();
-        self.shards.promise = Promise::new(self.shards.keys.len());
-        for _ in 0..self.hosts.len() {
-            let (sets, keys) = (self.sets(), self.shards.keys.len());
-            let mut store = Store::new(keys, sets.settings, self.rng.random_bool(sets.durable));
-            store.has_file = self.rng.random_bool(sets.with_file);
-            self.shards.stores.push(store);
-        }
+        let datasets = Datasets::default();
+        (0..self.hosts.len()).for_each(|host| self.add_node(host, &datasets));
     }
 
     /// A host's bus, if it runs and is no classic node.
@@ -202,48 +205,35 @@ impl World {
         if let Some(Machine::Ours(cluster)) = &self.hosts[host].machine { Some(cluster) } else { None }
     }
 
-    fn fresh_number(&mut self) -> u64 {
-        self.shards.numbers += 1;
-        self.shards.numbers
+    /// The time until which a stop or a long command keeps a host's engine from all work.
+    pub(super) fn busy_until(&self, host: usize) -> Ms {
+        self.shards.engines[host].busy_until.max(self.hosts[host].stopped_until)
     }
 
-    /// The time until which a long command or a hanging disk keeps a host's engine from all work.
-    fn busy_until(&self, host: usize) -> Ms {
-        let hangs_until =
-            self.hosts[host].illness.filter(|_| self.disk_hangs(host)).map(|illness| illness.until);
-        self.shards.stores[host].busy_until.max(hangs_until.unwrap_or(0))
-    }
-
-    /// Whether a firewall blocks the port of the one of two hosts that is a master.
-    fn is_feed_blocked(&self, one: usize, other: usize) -> bool {
-        let is_blocked = |host: usize| self.hosts[host].port_blocked_until > self.now;
-        [one, other].into_iter().any(|host| is_blocked(host) && self.shards.stores[host].master.is_none())
+    /// Whether a host's engine can work now. Without a process, the kernel can.
+    pub(super) fn is_engine_idle(&self, host: usize) -> bool {
+        self.hosts[host].machine.is_none() || (self.busy_until(host) <= self.now && !self.disk_hangs(host))
     }
 
     /// Handles an event for a host's engine.
     pub(super) fn engine_event(&mut self, host: usize, event: Event) {
-        let busy_until = self.busy_until(host);
+        let busy_until = self.shards.engines[host].busy_until;
         match event {
-            Event::Written { .. } if self.disk_hangs(host) => return self.tell_engine(host, TICK_MS, event),
-            Event::Written { error } => return self.records_written(host, error),
-            _ if self.bus(host).is_none() => return,
             Event::Ambush => return self.ambush(host),
             Event::Restart => {
                 self.kill(host, true);
                 return self.start(host);
             }
+            _ if self.disk_hangs(host) => return self.tell_engine(host, TICK_MS, event),
+            Event::Written { error } => return self.records_written(host, error),
             _ if busy_until > self.now => return self.tell_engine(host, busy_until - self.now, event),
             Event::Orders => {}
-            Event::Timer => self.shards.stores[host].timer_at = None,
             Event::Command => {
                 self.take_orders(host);
                 self.run_command(host);
             }
             Event::Force => _ = self.order(host, Command::Failover(Takeover::Forced)),
-            Event::Packet(from, ..) | Event::Request(from, ..) | Event::Answer(from, ..)
-                if !self.net.routes.is_open(from, host) => {}
-            Event::Packet(from, ..) if self.is_feed_blocked(from, host) => {}
-            Event::Packet(from, connection, word) => self.take_word(host, (from, connection), word),
+            Event::Request(from, ..) | Event::Answer(from, ..) if !self.net.routes.is_open(from, host) => {}
             Event::Request(from, number, request, values) => {
                 self.take_request(host, (from, number), request, values)
             }
@@ -252,18 +242,23 @@ impl World {
         self.settle_engine(host);
     }
 
-    /// Runs the engines' timers, and a client's command at each master.
+    /// Runs a client's command at each master, and lets packets arrive whose route has opened.
     pub(super) fn tick_engines(&mut self) {
         for host in 0..self.hosts.len() {
-            let is_idle = self.hosts[host].stopped_until.max(self.busy_until(host)) <= self.now;
-            if is_idle && self.bus(host).is_some() {
+            let node = &self.nodes[host];
+            let has_news = node.has_arrivals(self.now * MS)
+                || node.disk.is_stuck != self.is_ill(host)
+                || self.is_ill(host);
+            if !self.is_engine_idle(host) || !(has_news || node.is_master()) {
+                continue;
+            }
+            if has_news {
+                self.work(host);
+            }
+            if self.hosts[host].machine.is_some() {
                 self.take_orders(host);
-                self.tend_links(host);
-                self.sync_file_by_chance(host);
                 self.run_command(host);
-                if self.shards.stores[host].master.is_none() || self.shards.stores[host].member.syncs() {
-                    self.settle_engine(host);
-                }
+                self.settle_engine(host);
             }
         }
     }

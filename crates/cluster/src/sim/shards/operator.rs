@@ -5,8 +5,9 @@ use std::collections::BTreeSet;
 use rand::RngExt;
 use redoubt_insync::Settings;
 use redoubt_insync::record::Seat;
+use redoubt_simkit::time::MS;
+use redoubt_simnode::{Damage, Disk, Exception, Point};
 
-use super::store::Dataset;
 use crate::id::NodeId;
 use crate::insync::ShardRecord;
 use crate::migration::Phase;
@@ -41,34 +42,30 @@ impl World {
                     self.order(replica, Command::Failover(Takeover::Alone));
                 }
             }
-            14 if !toggles && self.shards.stores[host].member.is_on() => {
-                _ = self.order(host, Command::BumpEpoch)
-            }
+            14 if !toggles && self.nodes[host].member().is_on() => _ = self.order(host, Command::BumpEpoch),
             15 => _ = self.ask(host, |bus, now| bus.offer_mastership(now, 0)),
             16 => {
                 let target = self.rng.random_range(1..=2);
                 self.configure_set(host, target);
             }
             _ if toggles => {
-                let target = u32::from(!self.shards.stores[host].member.is_on());
+                let target = u32::from(!self.nodes[host].member().is_on());
                 self.configure_set(host, target);
             }
             // Nodes keep their shards, so that each shard has some at both sites.
             _ if self.plan.has_sites() => self.admit_and_forget(),
             17..=18 => self.move_replica(host),
             19..=20 => self.remove(host),
-            21 if self.rng.random_bool(0.3) => self.restore(host),
+            21 if self.rng.random_bool(0.3) => self.restore(host, self.nodes[host].disk.halfway()),
             _ => self.admit_and_forget(),
         }
     }
 
     /// CONFIG SET target-sync-replicas, which only a master takes.
     pub(super) fn configure_set(&mut self, host: usize, target: u32) {
-        let store = &mut self.shards.stores[host];
-        if store.master.is_none() {
-            store.files.directives =
-                Settings { target, serving: store.files.directives.serving, ..Settings::default() };
-            store.member.configure(store.files.directives);
+        let node = &mut self.nodes[host];
+        if node.is_master() {
+            node.configure(Settings { target, serving: node.config.insync.serving, ..Settings::default() });
             self.trace_engine(host, || format!("gets target-sync-replicas {target}"));
             self.settle_engine(host);
         }
@@ -114,15 +111,17 @@ impl World {
             return;
         };
         let Some(target) = self.masters().into_iter().find(|target| *target != source) else { return };
-        let is_ours = |key: &usize| self.shards.stores[source].is_routed_here(self.first_slot(*key));
+        let is_ours = |key: &usize| self.is_routed_here(source, self.first_slot(*key));
         let Some(key) = (0..self.shards.keys.len()).find(is_ours) else { return };
         let (slot, from, to) = (self.first_slot(key), self.id(source), self.id(target));
         if !self.order(source, Command::SetSlot { slot, change: SlotChange::Migrating(to) }) {
             return;
         }
         self.order(target, Command::SetSlot { slot, change: SlotChange::Importing(from) });
-        let value = self.shards.stores[source].dataset.values[key].clone();
-        self.shards.stores[target].dataset.set(key, value);
+        let value = self.value(source, key);
+        if self.nodes[target].is_master() {
+            self.nodes[target].change(self.now * MS, |data| data.set(slot, value.clone()));
+        }
         self.drop_keys(source, &self.shards.keys[key].clone());
         for host in [target, source] {
             self.order(
@@ -156,18 +155,18 @@ impl World {
         let masters: Vec<usize> = self.masters().into_iter().filter(knows).collect();
         if !masters.is_empty() {
             let master = self.id(masters[self.rng.clone().random_range(0..masters.len())]);
-            let holds_keys = self.shards.stores[host].dataset.values.iter().any(|value| value.len() > 0);
+            let holds_keys = !self.nodes[host].data.is_empty();
             self.leave(host, Command::Replicate { master, holds_keys });
         }
     }
 
     fn leave(&mut self, host: usize, command: Command) -> bool {
-        let is_leaving = std::mem::replace(&mut self.shards.stores[host].may_leave, true);
+        let is_leaving = std::mem::replace(&mut self.shards.engines[host].may_leave, true);
         let has_left = self.order(host, command);
         // An engine that is busy hears of the new shard only later.
         let shard = self.bus(host).map(|bus| crate::insync::shard_number(bus.shard()));
-        let store = &mut self.shards.stores[host];
-        store.may_leave = (is_leaving || has_left) && shard.is_some_and(|shard| shard != store.map.shard);
+        let engine = &mut self.shards.engines[host];
+        engine.may_leave = (is_leaving || has_left) && shard.is_some_and(|shard| shard != engine.map.shard);
         has_left
     }
 
@@ -176,22 +175,18 @@ impl World {
         if self.is_dispensable(host) && self.hosts.len() > 3 {
             self.order(host, Command::Resign(true));
             if self.leave(host, Command::Reset { hard: true, holds_keys: false }) {
-                // On its old snapshot the node would claim the keys' slots, as a cluster of its own.
-                self.shards.stores[host].files.dataset = Dataset::empty(self.shards.keys.len());
-                self.shards.stores[host].files.file_of = None;
+                // On its old files the node would claim the keys' slots, as a cluster of its own.
+                self.nodes[host].disk.suffer(Damage::Snapshot(Point::default()));
             }
         }
     }
 
-    /// Starts a master on its last snapshot, as a declared restore.
-    pub(super) fn restore(&mut self, host: usize) {
-        let is_moving = self.shards.stores.iter().any(|store| !store.jobs.migrations.jobs().is_empty());
+    /// Starts a master on a backup, as a declared restore.
+    pub(super) fn restore(&mut self, host: usize, backup: Point) {
+        let is_moving = self.shards.engines.iter().any(|engine| !engine.jobs.migrations.jobs().is_empty());
         if self.bus(host).is_some_and(|bus| bus.serves_set()) && !is_moving {
-            let backup = self.shards.stores[host].files.dataset.clone();
             self.kill(host, true);
-            let store = &mut self.shards.stores[host];
-            (store.files.dataset, store.files.claim, store.files.is_restore) = (backup, None, true);
-            store.files.file_of = None;
+            self.nodes[host].disk.suffer(Damage::Restore(backup));
             self.note(host, "is restored");
             self.start(host);
         }
@@ -264,7 +259,7 @@ impl World {
     pub(super) fn accept_loss_on(&mut self, host: usize) {
         let answer = self.command(host, Command::Failover(Takeover::AcceptLoss));
         if answer.is_ok() {
-            self.shards.promise.chosen.insert(self.shards.stores[host].member.copy());
+            self.shards.chosen.insert(self.nodes[host].member().copy(), Exception::AcceptedLoss);
         }
         self.note(host, &format!("is told to accept the loss: {answer:?}"));
     }
@@ -273,7 +268,7 @@ impl World {
     fn cancel_orphans(&mut self, host: usize) {
         let is_gone =
             |shard| (0..self.hosts.len()).filter_map(|host| self.bus(host)).all(|bus| bus.shard() != shard);
-        let jobs = self.shards.stores[host].jobs.migrations.jobs().iter();
+        let jobs = self.shards.engines[host].jobs.migrations.jobs().iter();
         let orphans = jobs.filter(|job| {
             job.phase == Phase::InDoubt && job.shards.is_some_and(|shards| is_gone(shards.other))
         });
@@ -293,14 +288,13 @@ impl World {
                 // The node died before it had stored that it is a replica, and has claimed the slots of its keys.
                 self.kill(host, true);
                 self.hosts[host].file.clear();
-                self.shards.stores[host].files.dataset = Dataset::empty(self.shards.keys.len());
+                self.nodes[host].disk = Disk::default();
                 self.start(host);
                 continue;
             }
             let (hosts, resigns) = (self.shard_hosts(host), !self.sets().toggles);
-            let (record, knows_set) = (self.newest_record(host), self.shards.stores[host].member.is_on());
-            let told =
-                hosts.iter().map(|host| self.shards.stores[*host].member.terms().epoch).max().unwrap_or(0);
+            let (record, knows_set) = (self.newest_record(host), self.nodes[host].member().is_on());
+            let told = hosts.iter().map(|host| self.nodes[*host].member().terms().epoch).max().unwrap_or(0);
             let mut members = record.as_ref().map(|record| self.members_of(record)).unwrap_or_default();
             members.retain(|member| hosts.contains(member));
             let says = |what: &str| bus.describe_insync().iter().any(|(_, text)| text.contains(what));

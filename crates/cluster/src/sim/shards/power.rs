@@ -1,4 +1,4 @@
-//! Append-only files that are synced now and then, power cuts, and the rules for the recovery from one:
+//! Power cuts, and the rules for the recovery from one:
 //!
 //! - A shard goes on by itself only if each member of its record is back with its file.
 //! - It then keeps every acknowledged write that one of those files has.
@@ -6,25 +6,16 @@
 
 use rand::RngExt;
 use redoubt_insync::Holding;
+use redoubt_simnode::Persistence;
 
-use super::TICK_MS;
-use crate::Ms;
 use crate::insync::ShardRecord;
 use crate::sim::faults::Fault;
 use crate::sim::world::World;
 
-/// The average time between two syncs of an append-only file.
-const SYNC_MS: Ms = 300;
-
 impl World {
-    /// Sometimes brings a host's append-only file to its disk.
-    pub(super) fn sync_file_by_chance(&mut self, host: usize) {
-        let is_due = self.rng.random_range(0..SYNC_MS) < TICK_MS && !self.is_ill(host);
-        let store = &mut self.shards.stores[host];
-        if is_due && store.has_file && store.uplink.loading.is_none() {
-            store.files.dataset = store.dataset.clone();
-            store.files.file_of = Some(store.member.copy());
-        }
+    /// Whether a host has an append-only file.
+    pub(super) fn has_file(&self, host: usize) -> bool {
+        self.nodes[host].config.persistence != Persistence::Snapshots
     }
 
     /// Cuts the power of a host's shard, or of all hosts. They return in any order, and some lose it again.
@@ -45,7 +36,7 @@ impl World {
 
     /// The running hosts that have the files of a record's members, if all of them do.
     pub(super) fn hosts_with_files(&self, record: &ShardRecord) -> Option<Vec<usize>> {
-        let has_file = |host: usize, copy| self.shards.stores[host].member.copy().has_file_of(copy);
+        let has_file = |host: usize, copy| self.nodes[host].member().copy().has_file_of(copy);
         let host_of = |copy| (0..self.hosts.len()).find(|host| has_file(*host, copy));
         record.holders().map(|holder| host_of(holder.copy)).collect()
     }
@@ -54,14 +45,14 @@ impl World {
     pub(super) fn check_recovery(&mut self, host: usize, base: &ShardRecord) {
         let Some(others) = self.hosts_with_files(base) else {
             // A member may lose its volume after it has told what its file holds.
-            let was_back = |copy| self.shards.returned_files.iter().any(|file| file.has_file_of(copy));
+            let was_back = |copy| self.shards.started_copies.iter().any(|file| file.has_file_of(copy));
             if !base.holders().all(|holder| was_back(holder.copy)) {
                 self.checks.break_rule(self.now, format!("host {host} recovers without a member's file"));
             }
             return;
         };
-        let value = |host: usize, key: usize| &self.shards.stores[host].dataset.values[key];
-        let kept = |host, key| self.shards.promise.kept_writes(key, value(host, key));
+        let kept =
+            |host: usize, key| self.shards.promise.kept_writes(self.first_slot(key), &self.nodes[host].data);
         let keys = self.keys_in(&base.slots);
         // A host that is down again may have been further than the last that was heard of it.
         let is_fuller = |other: &usize| keys.iter().any(|key| kept(*other, *key) > kept(host, *key));
@@ -73,16 +64,10 @@ impl World {
     /// The one of `hosts` that an operator chooses, as `redoubtctl status` advises.
     pub(super) fn host_with_fullest_copy(&self, hosts: &[usize]) -> Option<usize> {
         let holding = |host: &usize| {
-            let store = &self.shards.stores[*host];
+            let node = &self.nodes[*host];
             let is_named =
                 self.newest_record(*host).is_none_or(|record| record.master.addr == Some(self.id(*host)));
-            Holding::of(
-                &store.member.status(),
-                store.dataset.offset(),
-                store.master.is_none(),
-                false,
-                is_named,
-            )
+            Holding::of(&node.member().status(), node.offset(), node.is_master(), false, is_named)
         };
         Holding::rank(&hosts.iter().map(holding).collect::<Vec<_>>(), None).first().map(|at| hosts[*at])
     }

@@ -2,6 +2,7 @@
 
 use redoubt_insync::replace::{Master, Overlap, Own, Verdict, decide};
 use redoubt_insync::{Mistake, Settings};
+use redoubt_simnode::Damage;
 
 use super::Sets;
 use super::stories::plan;
@@ -29,14 +30,14 @@ impl World {
     /// Cuts the power of the first shard. The disk of `liar` loses the last second.
     fn cut_power_with_liar(&mut self, shard: Shard, liar: usize) {
         self.run_until(self.now + 2000, |_| false);
-        let older = self.shards.stores[liar].dataset.clone();
+        let older = self.nodes[liar].point();
         self.run_until(self.now + 1000, |_| false);
         self.run_until(self.now + 1000, |world| {
-            let offset = |host: usize| world.shards.stores[host].dataset.offset();
+            let offset = |host: usize| world.nodes[host].offset();
             offset(shard.spare) == offset(shard.master)
         });
         [shard.master, shard.member, shard.spare].into_iter().for_each(|host| self.kill(host, false));
-        self.shards.stores[liar].files.dataset = older;
+        self.nodes[liar].disk.suffer(Damage::Silent(older));
     }
 
     fn is_served_by(&self, host: usize) -> bool {
@@ -88,7 +89,7 @@ fn a_node_that_is_ahead_and_returns_too_late_may_not_drop_its_tail() {
     world.start(master);
     assert!(!world.run_until(world.now + 9900, |world| world.is_served_by(master)));
     assert!(world.run_until(world.now + 2000, |world| world.is_served_by(master)));
-    let [master, member] = [master, member].map(|host| &world.shards.stores[host].member);
+    let [master, member] = [master, member].map(|host| world.nodes[host].member());
     let own = Own {
         data_epoch: Some(member.data_epoch()),
         can_go_back: true,

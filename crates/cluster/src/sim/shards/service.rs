@@ -31,7 +31,7 @@ impl World {
         // Otherwise the faults of other shards would stop this one, also on a node that restarts.
         self.plan.requires_full_coverage = false;
         for host in 0..self.hosts.len() {
-            self.shards.stores[host].reads_until = 0;
+            self.shards.engines[host].reads_until = 0;
             self.ask(host, |bus, now| {
                 bus.configure(now, Config { require_full_coverage: false, ..bus.config.clone() })
             });
@@ -79,16 +79,17 @@ impl World {
     /// The time until a write to one of `keys` is acknowledged that is sent from now on, at most `limit`.
     pub(super) fn outage_of(&mut self, keys: &[usize], limit: Ms) -> Option<Ms> {
         let from = self.now;
-        let longest =
-            |key: usize| self.shards.stores.iter().map(|store| store.dataset.values[key].len()).max();
-        let written: Vec<(usize, Option<u64>)> = keys
-            .iter()
-            .map(|key| (*key, longest(*key).max(Some(self.shards.promise.length(*key)))))
-            .collect();
-        let goes_on = |world: &World| {
-            written.iter().any(|(key, length)| Some(world.shards.promise.length(*key)) > *length)
-        };
+        let longest = |key: usize| (0..self.hosts.len()).map(|host| self.value(host, key).len()).max();
+        let written: Vec<(usize, Option<u64>)> =
+            keys.iter().map(|key| (*key, longest(*key).max(Some(self.acknowledged(*key))))).collect();
+        let goes_on =
+            |world: &World| written.iter().any(|(key, length)| Some(world.acknowledged(*key)) > *length);
         self.run_until(from + limit, goes_on).then(|| self.now - from)
+    }
+
+    /// The number of acknowledged writes to a key.
+    pub(super) fn acknowledged(&self, key: usize) -> u64 {
+        self.shards.promise.value(self.first_slot(key)).len()
     }
 
     fn is_healthy(&self, host: usize) -> bool {

@@ -3,6 +3,7 @@
 //! An operator switches shards between the sites amid faults, as `redoubtctl switch-site` does, and no reply may leave the one
 //! history. Then the line is cut. The serving site has to go on by itself, also through a failover. At last the operator may
 //! force a takeover, after which the old site has to follow, and to keep the writes that only it has.
+//! The promise then holds anew, amid further faults.
 
 use rand::RngExt;
 use redoubt_insync::record::EPOCHS_OF_TAKEOVER;
@@ -61,10 +62,9 @@ impl World {
     /// `CONFIG SET serving-site` on the master of a host's shard.
     pub(super) fn name_serving_site(&mut self, host: usize, number: usize) {
         let Some(master) = self.master_of(host) else { return };
-        let store = &mut self.shards.stores[master];
-        if store.member.is_serving() {
-            store.files.directives.serving = site(number);
-            store.member.configure(store.files.directives);
+        let node = &mut self.nodes[master];
+        if node.member().is_serving() {
+            node.configure(Settings { serving: site(number), ..node.config.insync });
             self.note(master, &format!("is told that {} serves", site(number)));
             self.settle_engine(master);
         }
@@ -128,7 +128,7 @@ impl World {
         self.wait_out(2 * self.plan.node_timeout_ms);
         let Some((master, record)) = self.master_of(0).zip(self.newest_record(0)) else { return };
         let (keys, kills) = (self.keys_in(&record.slots), record.settings.min == 0 && self.rng.random());
-        self.shards.stores.iter_mut().for_each(|store| store.reads_until = 0);
+        self.shards.engines.iter_mut().for_each(|engine| engine.reads_until = 0);
         if kills {
             self.kill(master, true);
         }
@@ -136,7 +136,7 @@ impl World {
         self.require(goes_on, "the serving site stops without the line");
         self.start(master);
         let standby = self.hosts_at(1 - serving);
-        let has_master = standby.iter().any(|host| self.shards.stores[*host].master.is_none());
+        let has_master = standby.iter().any(|host| self.nodes[*host].is_master());
         self.require(!has_master, "the standby has a master");
     }
 
@@ -177,19 +177,16 @@ impl World {
 fn run(seed: u64, plan: Plan, planted: Option<Mistake>, trace: bool) -> (Option<String>, bool) {
     let mut world = World::new(seed, plan, planted);
     world.trace = trace;
-    let faults_ms = 2 * std::mem::take(&mut world.plan.faults_ms).min(3500);
+    let faults_ms = std::mem::take(&mut world.plan.faults_ms).min(3500);
     world.wait_out(3000);
-    world.plan.faults_ms = faults_ms;
-    world.schedule(0, Fault::Any);
-    world.run_until(world.now + faults_ms, |world| world.shards.promise.is_over);
-    world.plan.faults_ms = 0;
-    world.recover();
+    world.suffer_faults(2 * faults_ms);
     let serving = world.rng.random_range(0..2);
     let is_at_rest = world.switch_to(serving);
     if is_at_rest {
         world.lose_line(serving);
         if world.rng.random() {
             world.lose_site(serving);
+            world.suffer_faults(faults_ms);
         }
         world.recover();
     }
@@ -238,7 +235,7 @@ fn a_takeover_leaps_ahead_whenever_it_is_ordered_after_the_line_was_cut() {
         let host = world.hosts_at(1)[0];
         world.accept_loss_on(host);
         world.wait_out(2 * world.plan.node_timeout_ms);
-        let member = &world.shards.stores[host].member;
+        let member = world.nodes[host].member();
         assert!(!member.is_serving() || member.terms().epoch > EPOCHS_OF_TAKEOVER, "after {pause}");
         takeovers += u32::from(member.is_serving());
     }
@@ -263,7 +260,7 @@ fn after_a_power_cut_the_standby_stays_a_replica_although_it_has_more() {
 fn after_a_power_cut_in_a_migration_the_advice_names_the_standby_if_that_has_more() {
     let mut world = World::in_service(0, with_files(2, 3, true).on_two_sites());
     world.migrate(0);
-    world.run_until(world.now + 2000, |world| world.shards.promise.has_handed_over);
+    world.run_until(world.now + 2000, |world| world.shards.has_handed_over);
     world.hosts_at(0).into_iter().for_each(|host| world.kill(host, false));
     world.hosts_at(0).into_iter().for_each(|host| world.start(host));
     world.wait_out(5000);

@@ -45,8 +45,7 @@ impl World {
         let nodes = |shard: usize| [shard, shard + shards];
         let keys = |shard: usize| [2 * shard, 2 * shard + 1];
         // Only a write that no node has seen so far shows that the shard is back.
-        let seen =
-            |shard, key: usize| nodes(shard).map(|host| self.shards.stores[host].dataset.values[key].len());
+        let seen = |shard, key: usize| nodes(shard).map(|host| self.value(host, key).len());
         let newest = |shard| keys(shard).map(|key| (key, seen(shard, key).into_iter().max().unwrap()));
         let mut waiting = Vec::from_iter(victims.iter().map(|host| (host % shards, newest(host % shards))));
         while !waiting.is_empty() {
@@ -55,9 +54,7 @@ impl World {
                 self.tell_engine(host, 0, Event::Command);
             }
             self.wait(RETRY_MS);
-            waiting.retain(|(_, newest)| {
-                newest.iter().all(|(key, seen)| self.shards.promise.length(*key) <= *seen)
-            });
+            waiting.retain(|(_, newest)| newest.iter().all(|(key, seen)| self.acknowledged(*key) <= *seen));
         }
         self.now - from
     }

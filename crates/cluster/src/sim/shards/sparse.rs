@@ -119,7 +119,7 @@ fn an_old_verdict_does_not_make_a_replica_take_over() {
     world.net.routes.cut(0, replica);
     world.net.routes.cut(replica, 0);
     // The master cannot drop its replica, which therefore stays able to take over.
-    world.shards.stores[0].busy_until = world.now + 5000;
+    world.shards.engines[0].busy_until = world.now + 5000;
     world.wait(1500);
     world.ask(replica, |bus, _| bus.ping(bus.members.find(&id(1)).unwrap(), Heartbeat::Ping));
     world.wait(1000);

@@ -1,6 +1,8 @@
 //! Stories of shards with in-sync sets: how long clients wait, and the ways out for an operator.
 
 use redoubt_insync::Settings;
+use redoubt_simkit::time::MS;
+use redoubt_simnode::{Damage, Disk, Persistence};
 
 use super::Sets;
 use crate::migration::Phase;
@@ -15,6 +17,7 @@ pub(super) fn plan(masters: usize, replicas: usize) -> Plan {
         toggles: false,
         durable: 0.0,
         with_file: 0.0,
+        file_ms: (5, 30),
         recovers: false,
         syncs_alone: false,
         has_plain_reads: false,
@@ -80,7 +83,7 @@ fn after_the_death_of_any_one_node_writes_go_on_within_the_node_timeout_and_300_
 fn behind_a_master_with_the_longest_lease_refusals_shorten_the_outage_to_twice_t_and_no_further() {
     let mut world =
         World::with_whole_sets(1, Plan { node_timeout_ms: 15_000, down_on_refused_ms: 50, ..plan(1, 2) });
-    world.shards.stores.iter_mut().for_each(|store| store.uplink.lag_ms = 200);
+    world.nodes.iter_mut().for_each(|node| node.lag = 200 * MS);
     world.run_until(world.now + 10_000, |_| false);
     world.kill(0, true);
     assert!(world.outage(2400).is_some_and(|ms| ms > 1500));
@@ -90,7 +93,7 @@ fn behind_a_master_with_the_longest_lease_refusals_shorten_the_outage_to_twice_t
 fn a_master_behind_a_firewall_that_rejects_answers_no_stale_read() {
     let mut world =
         World::with_whole_sets(2, Plan { node_timeout_ms: 15_000, down_on_refused_ms: 50, ..plan(3, 1) });
-    world.shards.stores[0].reads_until = Ms::MAX;
+    world.shards.engines[0].reads_until = Ms::MAX;
     world.reject(&[0]);
     assert!(world.outage(5000).is_some());
     world.run_until(world.now + 2000, |_| false);
@@ -103,10 +106,11 @@ fn the_second_of_two_quick_failovers_waits_for_the_first_masters_lease() {
         let settings = Settings { target: 2, ..Settings::default() };
         let sets = plan(1, 2).sets.map(|sets| Sets { settings, has_plain_reads: true, mistake, ..sets });
         let mut world = World::with_whole_sets(1, Plan { sets, node_timeout_ms: 15_000, ..plan(1, 2) });
-        world.shards.stores.iter_mut().for_each(|store| store.uplink.lag_ms = 200);
+        world.nodes.iter_mut().for_each(|node| node.lag = 200 * MS);
         world.run_until(world.now + 10_000, |_| false);
-        world.shards.stores.iter_mut().for_each(|store| store.uplink.lag_ms = 0);
-        world.shards.stores[0].reads_until = Ms::MAX;
+        world.shards.engines[0].reads_until = Ms::MAX;
+        world.run_until(world.now + 300, |_| false);
+        world.nodes.iter_mut().for_each(|node| node.lag = 0);
         world.net.routes.partition([0]);
         for successor in [1, 2] {
             assert!(world.order(successor, Command::Failover(Takeover::Forced)));
@@ -123,7 +127,7 @@ fn the_second_of_two_quick_failovers_waits_for_the_first_masters_lease() {
 fn a_handover_needs_no_wait_and_keeps_the_old_master_in_the_set() {
     let mut world = World::with_whole_sets(3, Plan { node_timeout_ms: 15_000, ..plan(1, 2) });
     world.run_until(world.now + 2000, |_| false);
-    let (member, copy) = (world.member_of_first_shard(), world.shards.stores[0].member.copy());
+    let (member, copy) = (world.member_of_first_shard(), world.nodes[0].member().copy());
     assert!(world.order(member, Command::Failover(Takeover::Agreed)));
     assert!(world.run_until(world.now + 50, |world| world.master_of(0) == Some(member)));
     assert!(world.outage(300).is_some());
@@ -153,7 +157,8 @@ fn a_member_goes_on_after_its_master_and_most_seats_have_lost_their_volumes() {
     for host in [0, 3 - member] {
         world.kill(host, true);
         world.hosts[host].file.clear();
-        world.shards.stores[host].files = super::store::Store::new(2, Settings::default(), false).files;
+        world.hosts[host].records.clear();
+        world.nodes[host].disk = Disk::default();
     }
     assert_eq!(world.outage(5000), None);
     assert!(world.says(member, "why").contains("only 1 of the 3 voters"));
@@ -182,17 +187,16 @@ fn a_seat_that_a_record_needs_is_moved_before_its_node_may_go() {
 fn a_restored_backup_does_not_take_back_slots_that_have_moved_on() {
     let mut world = World::with_whole_sets(7, plan(3, 1));
     world.move_key(0, 0, 1);
-    assert!(world.run_until(world.now + 1000, |world| world.shards.stores[1].is_routed_here(0)));
-    let backup = world.shards.stores[1].dataset.clone();
-    assert_eq!(backup.records.len(), 1);
+    assert!(world.run_until(world.now + 1000, |world| world.is_routed_here(1, 0)));
+    let backup = world.nodes[1].point();
+    assert_eq!(super::jobs::records_in(&backup.data).len(), 1);
     world.become_whole();
     world.move_key(0, 1, 2);
     world.become_whole();
-    world.shards.stores[1].files.dataset = backup;
-    world.restore(1);
+    world.restore(1, backup);
     world.become_whole();
-    assert_eq!((world.shards.promise.losses, world.shards.promise.is_over), (1, false));
-    assert!(world.shards.stores[2].is_routed_here(0) && !world.shards.stores[1].is_routed_here(0));
+    assert_eq!((world.shards.losses, world.shards.promise.is_over), (1, false));
+    assert!(world.is_routed_here(2, 0) && !world.is_routed_here(1, 0));
 }
 
 #[test]
@@ -200,7 +204,7 @@ fn a_member_whose_disk_fails_leaves_the_takeover_to_another() {
     let mut world = World::with_whole_sets(8, plan(3, 2));
     world.configure_set(0, 2);
     world.become_whole();
-    world.shards.stores[6].uplink.lag_ms = 100;
+    world.nodes[6].lag = 100 * MS;
     world.run_until(world.now + 300, |_| false);
     world.hosts[3].bad_disk_until = Ms::MAX;
     world.kill(0, true);
@@ -211,7 +215,7 @@ fn a_member_whose_disk_fails_leaves_the_takeover_to_another() {
 #[test]
 fn a_master_that_died_while_it_turned_its_set_off_still_waits_after_its_restart() {
     let mut world = World::with_whole_sets(9, plan(1, 2));
-    world.shards.stores[0].is_durable = true;
+    world.nodes[0].config.persistence = Persistence::Always;
     world.configure_set(0, 0);
     let is_off =
         |world: &World| world.bus(0).unwrap().record().is_some_and(|record| !record.settings.is_on());
@@ -222,7 +226,7 @@ fn a_master_that_died_while_it_turned_its_set_off_still_waits_after_its_restart(
     assert!(world.outage(3000).is_some());
     world.start(0);
     world.run_until(world.now + 5000, |_| false);
-    assert!(world.shards.stores[0].member.is_waiting() && world.checks.broken.is_none());
+    assert!(world.nodes[0].member().is_waiting() && world.checks.broken.is_none());
 }
 
 #[test]
@@ -231,7 +235,7 @@ fn with_bounded_loss_a_master_that_is_cut_off_stops_as_without_a_set() {
     let sets = plan(3, 1).sets.map(|sets| Sets { settings: Settings { target: 1, ..settings }, ..sets });
     let mut world = World::with_whole_sets(10, Plan { sets, ..plan(3, 1) });
     world.net.routes.partition([0]);
-    assert!(world.run_until(world.now + 2000, |world| !world.shards.stores[0].map.ok));
+    assert!(world.run_until(world.now + 2000, |world| !world.shards.engines[0].map.ok));
 }
 
 #[test]
@@ -288,7 +292,7 @@ fn a_set_that_waited_for_a_handover_starts_when_that_times_out() {
 fn a_master_serves_again_when_its_set_is_turned_off_before_the_first_record_was_written() {
     let mut world = turned_off_before_the_first_record();
     world.become_whole();
-    assert!(!world.shards.stores[0].member.guards_keys());
+    assert!(!world.nodes[0].member().guards_keys());
 }
 
 #[test]
@@ -307,12 +311,12 @@ fn turned_off_before_the_first_record() -> World {
     let mut world = World::new(14, Plan { sets, ..plan(1, 2) }, None);
     world.run_until(2990, |_| false);
     // The engine agrees to be the master only after the bus has given up.
-    world.shards.stores[0].busy_until = world.now + 1500;
+    world.shards.engines[0].busy_until = world.now + 1500;
     assert!(world.run_until(world.now + 500, |world| world.bus(0).unwrap().is_changing_record()));
     world.net.routes.partition([0]);
     world.run_until(world.now + 2000, |_| false);
     world.configure_set(0, 0);
-    assert!(world.shards.stores[0].member.is_waiting());
+    assert!(world.nodes[0].member().is_waiting());
     world
 }
 
@@ -323,7 +327,7 @@ fn a_first_record_that_crosses_a_usual_election_leaves_one_master() {
         world.run_until(2990 + seed % 20, |_| false);
         if seed >= 20 {
             // The old master's engine gets the order to ask only after the election.
-            world.shards.stores[0].busy_until = world.now + 500;
+            world.shards.engines[0].busy_until = world.now + 500;
             world.run_until(world.now + 50, |_| false);
         }
         world.order(2, Command::Failover(Takeover::Forced));
@@ -348,9 +352,9 @@ fn a_loss_is_accepted_on_a_master_only_after_a_record_has_replaced_it() {
     world.net.routes.partition([0]);
     assert!(world.run_until(world.now + 3000, |world| world.bus(3).unwrap().serves_set()));
     world.kill(3, true);
-    world.shards.stores[3].files.claim = None;
+    world.nodes[3].disk.suffer(Damage::NoProof);
     world.become_whole();
-    assert_eq!(world.shards.promise.losses, 1);
+    assert_eq!(world.shards.losses, 1);
 }
 
 #[test]
@@ -362,18 +366,15 @@ fn a_replaced_master_that_hears_of_the_end_of_its_set_serves_no_slot_that_has_mo
         assert!(world.outage(3000).is_some());
         world.run_until(world.now + 2000, |_| false);
         world.move_key(1, 2, 1);
-        assert!(
-            world.run_until(world.now + 3000, |world| world.shards.stores[1]
-                .is_routed_here(world.first_slot(1)))
-        );
+        assert!(world.run_until(world.now + 3000, |world| world.is_routed_here(1, world.first_slot(1))));
         world.run_until(world.now + 500, |_| false);
         world.configure_set(2, 0);
         assert!(world.run_until(world.now + 3000, |world| !world.bus(2).unwrap().has_set()));
         world.start(0);
-        world.shards.stores[0].reads_until = Ms::MAX;
+        world.shards.engines[0].reads_until = Ms::MAX;
         let serves = |world: &World| {
-            let store = &world.shards.stores[0];
-            store.master.is_none() && store.map.ok && !store.member.is_waiting()
+            let node = &world.nodes[0];
+            node.is_master() && world.shards.engines[0].map.ok && !node.member().is_waiting()
         };
         assert!(!world.run_until(world.now + 3000, serves), "seed {seed}");
         world.become_whole();
@@ -388,16 +389,16 @@ fn a_replaced_master_that_accepts_a_loss_takes_no_slot_back_that_has_moved_on() 
     assert!(world.outage(3000).is_some());
     world.run_until(world.now + 2000, |_| false);
     world.move_key(1, 2, 1);
-    assert!(world.run_until(world.now + 3000, |world| world.shards.stores[1].is_routed_here(slot)));
+    assert!(world.run_until(world.now + 3000, |world| world.is_routed_here(1, slot)));
     world.run_until(world.now + 500, |_| false);
     world.kill(2, true);
     world.start(0);
     world.run_until(world.now + 2000, |_| false);
     world.accept_loss_on(0);
-    assert!(world.run_until(world.now + 3000, |world| world.shards.promise.losses == 1));
+    assert!(world.run_until(world.now + 3000, |world| world.shards.losses == 1));
     assert!(!world.newest_record(0).unwrap().slots.contains(slot));
     world.become_whole();
-    assert!(world.shards.stores[0].is_routed_here(0) && world.shards.stores[1].is_routed_here(slot));
+    assert!(world.is_routed_here(0, 0) && world.is_routed_here(1, slot));
 }
 
 #[test]
@@ -422,7 +423,7 @@ fn a_master_that_accepts_a_loss_in_a_migration_keeps_no_slot_for_which_it_was_ou
     // Keep the target from settling the migration meanwhile.
     world.net.routes.cut(0, 1);
     world.accept_loss_on(0);
-    assert!(world.run_until(world.now + 3000, |world| world.shards.promise.losses == 1));
+    assert!(world.run_until(world.now + 3000, |world| world.shards.losses == 1));
     assert!(!world.newest_record(0).unwrap().slots.contains(slot));
     world.become_whole();
 }
@@ -437,7 +438,7 @@ fn a_migration_outlasts_a_slow_write_in_which_the_successor_of_its_source_claims
         world.move_key(1, 0, 1);
         // Keep the source from learning that the slots are taken, so that its record keeps them.
         let is_taking = |world: &World| {
-            world.shards.stores[1]
+            world.shards.engines[1]
                 .jobs
                 .migrations
                 .jobs()
@@ -451,7 +452,7 @@ fn a_migration_outlasts_a_slow_write_in_which_the_successor_of_its_source_claims
         world.hosts[3].slow_disk_until = Ms::MAX;
         assert!(world.run_until(world.now + 20_000, claims));
         world.hosts[3].slow_disk_until = 0;
-        let has_ended = |world: &World| world.shards.stores[1].jobs.migrations.jobs().is_empty();
+        let has_ended = |world: &World| world.shards.engines[1].jobs.migrations.jobs().is_empty();
         assert!(world.run_until(world.now + 10_000, has_ended));
         assert!(!claims(&world), "seed {seed}");
         world.become_whole();
@@ -463,7 +464,7 @@ fn a_replaced_target_that_hears_of_the_end_of_its_set_finishes_no_handover() {
     let sets = plan(3, 1).sets.map(|sets| Sets { toggles: true, ..sets });
     let mut world = World::with_whole_sets(17, Plan { sets, ..plan(3, 1) });
     let is_in = |world: &World, host: usize, phase: fn(Phase) -> bool| {
-        world.shards.stores[host].jobs.migrations.jobs().iter().any(|job| phase(job.phase))
+        world.shards.engines[host].jobs.migrations.jobs().iter().any(|job| phase(job.phase))
     };
     // The target gives all its slots away first, so no claim of its successor makes it a replica.
     for key in [2, 3] {
@@ -486,7 +487,7 @@ fn a_replaced_target_that_hears_of_the_end_of_its_set_finishes_no_handover() {
     let has_given_up =
         |world: &World| !is_in(world, 1, |phase| matches!(phase, Phase::Taking(_) | Phase::Serving));
     assert!(world.run_until(world.now + 6000, has_given_up));
-    assert!(!world.run_until(world.now + 6000, |world| world.shards.stores[1].is_routed_here(slot)));
+    assert!(!world.run_until(world.now + 6000, |world| world.is_routed_here(1, slot)));
     world.become_whole();
 }
 
@@ -497,7 +498,7 @@ fn a_replaced_target_that_restarts_takes_no_slot_back_that_its_successor_has_pas
         let sets = plan(3, 1).sets.map(|sets| Sets { toggles: true, durable: 1.0, settings, ..sets });
         let mut world = World::with_whole_sets(19, Plan { sets, ..plan(3, 1) });
         let slot = world.first_slot(1);
-        let serves = |host: usize| move |world: &World| world.shards.stores[host].is_routed_here(slot);
+        let serves = |host: usize| move |world: &World| world.is_routed_here(host, slot);
         world.run_until(world.now + 3000, |_| false);
         world.move_key(1, 0, 1);
         // The target dies with the slots in its `nodes.conf`, and the migration's record still in its data.
@@ -539,7 +540,7 @@ fn no_loss_is_accepted_while_a_replica_of_the_set_loads_its_files() {
     for host in [0, member] {
         world.kill(host, false);
     }
-    world.shards.stores[member].files.claim = None;
+    world.nodes[member].disk.suffer(Damage::NoProof);
     world.start(member);
     for (loads, why) in [(true, "is loading its files"), (false, "no member of the set")] {
         world.ask(member, |bus, now| bus.set_loading(now, loads));
@@ -556,10 +557,10 @@ fn a_master_that_has_lost_all_trace_of_its_set_serves_nothing_once_it_hears_of_i
     for host in [world.member_of_first_shard(), 0] {
         world.kill(host, true);
     }
-    let files = &mut world.shards.stores[0].files;
-    (files.directives, files.terms, files.claim, files.records) = Default::default();
+    world.nodes[0].disk.suffer(Damage::NoMemory);
+    (world.nodes[0].config.insync, world.hosts[0].records) = Default::default();
     world.start(0);
     world.run_until(world.now + 1000, |_| false);
-    assert!(world.shards.stores[0].member.is_waiting());
+    assert!(world.nodes[0].member().is_waiting());
     world.become_whole();
 }

@@ -2,10 +2,11 @@
 
 use rand::RngExt;
 use redoubt_simkit::seeds::Seeds;
+use redoubt_simkit::time::MS;
+use redoubt_simnode::Chain;
 use redoubt_wire::slot_set::SlotSet;
 
 use super::healing::with_files;
-use super::promise::Chain;
 use crate::Command;
 use crate::mistakes::Mistake;
 use crate::sim::world::World;
@@ -35,22 +36,19 @@ impl World {
     /// Sets the keys of other shards' slots aside. As in the engine, those of a migration are hidden from that.
     pub(super) fn set_foreign_keys_aside(&mut self, host: usize) {
         let Some(foreign) = self.bus(host).map(|bus| bus.foreign_slots(&SlotSet::full())) else { return };
-        let dataset = &self.shards.stores[host].dataset;
-        let visible = dataset.records.iter().fold(foreign, |left, record| left.without(&record.slots));
-        let keys =
-            Vec::from_iter(self.keys_in(&visible).into_iter().map(|key| (key, dataset.values[key].clone())));
+        let visible = foreign.without(&self.recorded_slots(host));
+        let keys = Vec::from_iter(self.keys_in(&visible).into_iter().map(|key| (key, self.value(host, key))));
         self.shards.aside.extend(keys);
         self.drop_keys(host, &visible);
     }
 
     fn fate_of(&self, key: usize, old: &Chain) -> Fate {
-        let is_master =
-            |host: &usize| self.bus(*host).is_some() && self.shards.stores[*host].master.is_none();
+        let is_master = |host: &usize| self.bus(*host).is_some() && self.nodes[*host].is_master();
         let masters = self.hosts_at(1).into_iter().filter(is_master);
         let owns = |host: &usize| {
             self.bus(*host).is_some_and(|bus| bus.members[bus.me].slots.contains(self.first_slot(key)))
         };
-        let has = |host: &usize| self.shards.stores[*host].dataset.values[key].begins_with(old);
+        let has = |host: &usize| self.value(*host, key).begins_with(old);
         match &Vec::from_iter(masters.clone().filter(owns))[..] {
             [owner] if has(owner) => Fate::Served,
             [] | [_, _, ..] if masters.clone().any(|host| has(&host)) => Fate::Unsettled,
@@ -69,8 +67,8 @@ fn run(seed: u64, cut: Cut, planted: Option<Mistake>, trace: bool) -> (Fate, Opt
     world.become_whole();
     world.wait_out(3000);
     let longest = |key: usize| {
-        let values = world.shards.stores.iter().map(|store| &store.dataset.values[key]);
-        values.max_by_key(|value| value.len()).cloned().unwrap_or_default()
+        let values = (0..world.hosts.len()).map(|host| world.value(host, key));
+        values.max_by_key(Chain::len).unwrap_or_default()
     };
     let old = Vec::from_iter((0..world.shards.keys.len()).map(longest));
     world.wait_out(300);
@@ -78,7 +76,7 @@ fn run(seed: u64, cut: Cut, planted: Option<Mistake>, trace: bool) -> (Fate, Opt
     for &host in &standby {
         let lag_ms = world.rng.random_range(0..400);
         world.shard_hosts(host).into_iter().filter(|other| standby.contains(other)).for_each(|other| {
-            world.shards.stores[other].uplink.lag_ms = lag_ms;
+            world.nodes[other].lag = lag_ms * MS;
         });
     }
     let source = world.rng.random_range(0..3);
@@ -143,7 +141,7 @@ fn a_takeover_by_a_node_that_has_missed_a_migration_loses_no_key() {
 #[test]
 fn a_migration_names_the_node_of_the_standby_that_is_down_and_not_a_site_that_was_removed() {
     let has_said = |world: &World, words: &str| {
-        world.shards.stores[0].jobs.migrations.history().any(|job| job.message.contains(words))
+        world.shards.engines[0].jobs.migrations.history().any(|job| job.message.contains(words))
     };
     let mut world = World::in_service(1, with_files(2, 3, true).on_two_sites());
     let mut far = world.shard_hosts(1);
@@ -158,7 +156,7 @@ fn a_migration_names_the_node_of_the_standby_that_is_down_and_not_a_site_that_wa
     world.start(far[0]);
     world.become_whole();
     world.wait(3000);
-    far.iter().for_each(|host| world.shards.stores[*host].uplink.lag_ms = 5000);
+    far.iter().for_each(|host| world.nodes[*host].lag = 5000 * MS);
     world.migrate(0);
     world.wait(200);
     far.iter().for_each(|host| world.kill(*host, false));
@@ -192,7 +190,7 @@ fn a_new_master_that_its_standby_has_not_heard_of_takes_no_slots() {
     assert_ne!(world.master_of(1), Some(1));
     world.migrate(0);
     world.wait(100);
-    let source = &world.shards.stores[0].jobs.migrations;
+    let source = &world.shards.engines[0].jobs.migrations;
     assert!(source.history().any(|job| job.message.contains("works at the standby site")));
 }
 
@@ -210,7 +208,7 @@ fn a_target_that_knows_of_no_standby_takes_the_word_of_the_source() {
     });
     world.migrate(0);
     world.wait(100);
-    let source = &world.shards.stores[0].jobs.migrations;
+    let source = &world.shards.engines[0].jobs.migrations;
     assert!(source.history().any(|job| job.message.contains("works at the standby site")));
 }
 

@@ -56,7 +56,7 @@ const MISTAKES: [(&str, Planted, &str, Option<Bias>, u64); 44] = [
     ("rule 9", Bus(Mistake::OutlastsAtOnce), "acknowledged write", RESTARTED_SUCCESSORS, 968),
     ("a silent loss", Bus(Mistake::TrustsRestartedMaster), "acknowledged write", CALM, 148),
     ("a damaged file", Member(OfMember::TrustsDamagedFile), "acknowledged write", CALM, 536),
-    ("a failed sync", Bus(Mistake::ForgetsFailedSync), "acknowledged write", CALM, 313),
+    ("a failed sync", Member(OfMember::ForgetsFailedSync), "acknowledged write", CALM, 313),
     ("a lone master", Member(OfMember::RepliesBeforeSync), "acknowledged write", CALM_WITH_SYNCS, 541),
     ("a lone master", Member(OfMember::GoesAloneUnsynced), "has led to a loss", CALM_WITH_SYNCS, 389),
     ("a shutdown", Member(OfMember::ShutsDownAlone), "has led to a loss", CALM, 424),

@@ -36,7 +36,7 @@ impl World {
             (Verb::Yes, Some(request)) => *request,
             _ => return,
         };
-        let stored = Records::parse(&self.shards.stores[host].files.records).ok();
+        let stored = Records::parse(&self.hosts[host].records).ok();
         let stored = stored.as_ref().and_then(|records| records.kept.get(&note.shard));
         let promised = votes.promised.entry(note.seat).or_default();
         let what = match verb {
