@@ -39,6 +39,48 @@ pub enum Claim {
     Present,
 }
 
+/// How far a master has come on its way to a set without replicas.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Solitude {
+    Unwanted,
+    /// The master wants such a set, and has not asked for it since its last record.
+    Wanted,
+    /// The master has asked for it, so a leader may be writing it.
+    Asked,
+    /// The master no longer wants what it has asked for, but a leader may still be writing it.
+    Withdrawn,
+}
+
+impl Solitude {
+    pub fn wish(&mut self, is_wanted: bool) {
+        *self = match (is_wanted, self.was_asked()) {
+            (false, false) => Solitude::Unwanted,
+            (true, false) => Solitude::Wanted,
+            (true, true) => Solitude::Asked,
+            (false, true) => Solitude::Withdrawn,
+        };
+    }
+
+    /// Notes that leaders can see the master's wish.
+    pub fn ask(&mut self) {
+        if *self == Solitude::Wanted {
+            *self = Solitude::Asked;
+        }
+    }
+
+    /// Notes that the master was told a record, after which no leader takes up an earlier wish (rule 4).
+    pub fn answer(&mut self) {
+        *self = match self {
+            Solitude::Wanted | Solitude::Asked => Solitude::Wanted,
+            Solitude::Unwanted | Solitude::Withdrawn => Solitude::Unwanted,
+        };
+    }
+
+    pub fn was_asked(self) -> bool {
+        matches!(self, Solitude::Asked | Solitude::Withdrawn)
+    }
+}
+
 impl Member {
     /// Reports the state of the disk at the replication offset `end`, before each update. It is `None` while the node
     /// has no file that it could sync when it is alone; the driver then ends a claim before anything is acknowledged.
@@ -66,7 +108,7 @@ impl Member {
     }
 
     fn may_be_alone(&self) -> bool {
-        let is_on_its_way = self.is_serving() && (self.wishes_to_be_alone || self.has_asked_to_be_alone);
+        let is_on_its_way = self.is_serving() && self.solitude != Solitude::Unwanted;
         self.is_waiting() || self.is_alone() || is_on_its_way
     }
 

@@ -1,6 +1,6 @@
 //! A node obeys a leader's orders (rule 5).
 
-use super::{Member, Output, Role};
+use super::{Member, Output, Provenance, Role};
 use crate::master_state::MasterState;
 use crate::mistakes::Mistake;
 use crate::{Beat, Ms, Order, Set, Settings, Step, Terms};
@@ -17,7 +17,7 @@ impl Member {
             return Err(format!("this node holds copy {}, not {copy}", self.copy));
         }
         self.copy = copy;
-        let newest = self.promised.max(self.terms.epoch);
+        let newest = self.membership.newest_epoch();
         if epoch < newest {
             return Err(format!("this node has heard of epoch {newest}, which is newer than {epoch}"));
         }
@@ -27,7 +27,7 @@ impl Member {
             );
         }
         self.note_feeding(now, end);
-        let is_repeated = epoch == self.terms.epoch;
+        let is_repeated = epoch == self.membership.terms.epoch;
         match (step, &mut self.role) {
             (Step::Tell { .. }, Role::Serving(_) | Role::Plain) if is_repeated => {}
             (Step::Widen, Role::Serving(master_state)) if is_repeated => master_state.widen(now),
@@ -45,15 +45,15 @@ impl Member {
             (Step::Yield, _) => return Err("this node does not serve an in-sync set yet".into()),
             // Sentinels that have not met may both win this epoch. Accept only one `Ask`, so that only one of them
             // writes a first record.
-            (Step::Ask(..), _) if epoch == self.promised => {
+            (Step::Ask(..), _) if epoch == self.membership.promised => {
                 return Err(format!("this node was asked in epoch {epoch} already"));
             }
             (Step::Ask(set, _), Role::Serving(master_state)) => master_state.name(set),
-            (Step::Ask(set, _), Role::Plain) if set.replicas() == 0 => self.agreed = Some(epoch),
-            (Step::Ask(..), _) => (self.role, self.agreed) = (Role::Waiting, Some(epoch)),
+            (Step::Ask(set, _), Role::Plain) if set.replicas() == 0 => self.membership.agreed = Some(epoch),
+            (Step::Ask(..), _) => (self.role, self.membership.agreed) = (Role::Waiting, Some(epoch)),
             (&Step::Tell { ref set, settings, ack_timeout_ms, hush_ms, lossless_since }, role) => {
                 if !matches!(role, Role::Serving(_)) {
-                    if self.agreed != Some(epoch) {
+                    if self.membership.agreed != Some(epoch) {
                         return Err(format!("this node has not agreed to be the master in epoch {epoch}"));
                     }
                     self.begin_serving(now, end, hush_ms, settings);
@@ -69,7 +69,7 @@ impl Member {
         if let &Step::Ask(_, lossless_since) = step {
             self.note_asked(epoch, lossless_since);
         }
-        self.promised = epoch;
+        self.membership.promise(epoch);
         Ok(())
     }
 
@@ -79,7 +79,7 @@ impl Member {
             return 0;
         }
         // The old master may be using an older record than the leader has seen, so its T may be the one that we know.
-        let longest_ms = hush_ms.max(2 * self.terms.ack_timeout_ms);
+        let longest_ms = hush_ms.max(2 * self.membership.terms.ack_timeout_ms);
         let assumed_ms = self.planted.is(Mistake::AssumesShortLease).then_some(50);
         self.fed.1 + self.heard_lease_ms.or(assumed_ms).unwrap_or(longest_ms)
     }
@@ -87,7 +87,7 @@ impl Member {
     fn begin_serving(&mut self, now: Ms, end: u64, hush_ms: Ms, settings: Settings) {
         let waits_until = self.end_of_former_leases(hush_ms);
         // A master that was restored into an empty folder may know nothing of the in-sync set, and would ask to end it.
-        let knows_nothing = std::mem::take(&mut self.awaits_restore) && !self.settings.is_on();
+        let knows_nothing = self.provenance == Provenance::Restored && !self.settings.is_on();
         // The end of a set that never began only releases the master. Its directives may ask for one again by now.
         let is_release = self.shard != 0 && !settings.is_on() && !self.is_on();
         if self.is_waiting() && !is_release || knows_nothing {
@@ -99,10 +99,9 @@ impl Member {
 
     fn take_record(&mut self, terms: Terms, set: &Set) {
         let Role::Serving(master_state) = &mut self.role else { return };
-        debug_assert!(terms.epoch > self.terms.epoch, "a master is told each record once, in order (rule 2)");
-        (self.terms, self.is_unsure) = (terms, false);
-        (self.served_epoch, self.data_epoch) = (terms.epoch, terms.epoch);
-        (self.has_asked_to_be_alone, self.has_rebooted, self.has_damaged_data) = (false, false, false);
+        self.membership.serve(terms);
+        self.solitude.answer();
+        self.provenance = Provenance::Trusted;
         master_state.told(terms, set, &mut self.outputs);
         let (epoch, replicas) = (terms.epoch, master_state.replica_names().join(", "));
         let line = if !terms.settings.is_on() {

@@ -1,7 +1,7 @@
 //! The additions to a node's part that a cluster needs. There the node's own bus gives the orders, so it is told the
 //! node's state directly, and a node can move from one record to another.
 
-use super::{Member, Role};
+use super::{Member, Membership, Provenance, Role};
 use crate::mistakes::Mistake;
 use crate::{CopyId, Settings, State, Terms, Wish};
 
@@ -38,18 +38,17 @@ impl Summary {
 impl Member {
     /// The node's state for its bus. The wish is that of the last [`Member::update`].
     pub fn summary(&self) -> Summary {
-        let need = self.call.as_ref().map(|(need, ..)| need).filter(|need| need.0 == self.terms.epoch);
         let is_drained = self.master_state().is_some_and(|master| master.unacknowledged_bytes() == 0);
         Summary {
             state: self.state(),
             copy: self.copy,
-            terms: self.terms,
-            data_epoch: self.data_epoch,
-            promised: self.promised.max(self.terms.epoch),
-            wish: need.and_then(|need| need.1.clone()),
+            terms: self.membership.terms,
+            data_epoch: self.membership.data_epoch,
+            promised: self.membership.newest_epoch(),
+            wish: self.last_wish(),
             is_sealed: self.has_yielded() && self.paused && is_drained,
-            awaits_restore: self.awaits_restore,
-            has_rebooted: self.has_rebooted,
+            awaits_restore: self.provenance == Provenance::Restored,
+            has_rebooted: self.has_rebooted(),
         }
     }
 
@@ -72,26 +71,24 @@ impl Member {
     /// `copy`. It keeps its directives until it meets its new master.
     pub fn enter_shard(&mut self, shard: u64, copy: CopyId) {
         self.shard = shard;
-        if self.terms.shard == shard || self.planted.is(Mistake::KeepsOldShard) {
+        if self.membership.terms.shard == shard || self.planted.is(Mistake::KeepsOldShard) {
             return;
         }
         if self.is_on() {
             self.replace_copy(copy);
             self.has_left_set = true;
         }
-        (self.terms, self.promised, self.served_epoch, self.data_epoch) = (Terms::default(), 0, 0, 0);
-        (self.is_unsure, self.agreed, self.lossless) = (self.settings.is_on(), None, None);
-        self.asked_lossless = None;
+        self.membership = Membership::unknown(self.settings);
         self.configure(self.settings);
     }
 
     /// Handles a record of this shard that reached the node on the bus, and that no leader will tell it: one that is
     /// in force although the node's files do not say so, or one that has ended the set.
     pub fn learn_record(&mut self, epoch: u64, settings: Settings) {
-        if epoch <= self.terms.epoch || settings.is_on() == self.is_on() {
+        if epoch <= self.membership.terms.epoch || settings.is_on() == self.is_on() {
             return;
         }
-        (self.terms.settings, self.terms.shard) = (settings, self.shard);
+        (self.membership.terms.settings, self.membership.terms.shard) = (settings, self.shard);
         if settings.is_on() {
             // The epoch stays: only a master that was told the record, or its replica, may know it (rule 10).
             if let Role::Plain = self.role {
@@ -99,7 +96,7 @@ impl Member {
             }
             return;
         }
-        (self.terms.epoch, self.is_unsure) = (epoch, false);
+        self.membership.learn(Terms { epoch, ..self.membership.terms });
         self.adopt(settings);
         if self.guards_keys() {
             self.take_role(Role::Plain);

@@ -7,7 +7,7 @@ use crate::mistakes::Mistake;
 impl Member {
     /// The site that serves, by the newest record that the node knows, or else by its directives.
     pub fn serving_site(&self) -> Site {
-        if self.is_on() { self.terms.settings.serving } else { self.settings.serving }
+        if self.is_on() { self.membership.terms.settings.serving } else { self.settings.serving }
     }
 
     /// Whether this node is a replica at a site that does not serve.
@@ -28,14 +28,14 @@ impl Member {
     /// Whether this is a master that has to make room in its set for a successor at the serving site.
     pub(super) fn is_leaving_site(&self) -> bool {
         self.is_serving()
-            && self.terms.settings.serving.leaves_out(self.site)
+            && self.membership.terms.settings.serving.leaves_out(self.site)
             && !self.planted.is(Mistake::StaysAtFormerSite)
     }
 
     /// The time that a heartbeat names if this master's clock shows `unix_ms`. The stream has all writes that any node has
     /// acknowledged up to then. A master that was replaced may still reach the standby, so its clock alone would not do.
     pub fn time_for_beat(&self, unix_ms: u64) -> Option<u64> {
-        if !self.terms.settings.serving.is_named() {
+        if !self.membership.terms.settings.serving.is_named() {
             return None;
         }
         unix_ms.checked_sub(self.master_state()?.unconfirmed_ms()?)

@@ -8,26 +8,27 @@ use crate::record::has_leapt;
 impl Member {
     /// The records of which this node knows that they have lost nothing.
     pub fn lossless(&self) -> Option<Lossless> {
-        self.lossless
+        self.membership.lossless
     }
 
     /// Takes in what a master has said about the records, or what this node had noted before its restart.
     pub fn learn_lossless(&mut self, lossless: Lossless) {
-        self.lossless = Some(lossless.after(self.lossless));
+        self.membership.lossless = Some(lossless.after(self.membership.lossless));
     }
 
     /// The records that this node can vouch for to a replica: it has all that was acknowledged before the last of them.
     pub fn vouches_for(&self) -> Option<Lossless> {
-        self.lossless
-            .filter(|lossless| self.is_on() && !self.is_waiting() && self.data_epoch == lossless.until)
+        self.membership.lossless.filter(|lossless| {
+            self.is_on() && !self.is_waiting() && self.membership.data_epoch == lossless.until
+        })
     }
 
     /// Notes the record of `epoch`, whose leader knows of no loss `since` an epoch.
     pub(super) fn note_losses(&mut self, epoch: u64, since: Option<u64>) {
         let told = self.lossless_up_to(epoch, since);
-        let was_asked = self.asked_lossless.is_some_and(|asked| asked.until == epoch);
+        let was_asked = self.membership.asked_lossless.is_some_and(|asked| asked.until == epoch);
         self.learn_lossless(if was_asked && told.since < epoch {
-            told.after(self.asked_lossless)
+            told.after(self.membership.asked_lossless)
         } else {
             told
         });
@@ -38,9 +39,12 @@ impl Member {
     pub(super) fn note_asked(&mut self, epoch: u64, since: Option<u64>) {
         let asked = self.lossless_up_to(epoch, since);
         // Only its very epoch shows that the record of the last question exists, and that no other came in its place.
-        let was_written = self.asked_lossless.is_some_and(|earlier| earlier.until == asked.since);
-        self.asked_lossless =
-            Some(asked.after(if was_written { self.asked_lossless } else { self.lossless }));
+        let was_written = self.membership.asked_lossless.is_some_and(|earlier| earlier.until == asked.since);
+        self.membership.asked_lossless = Some(asked.after(if was_written {
+            self.membership.asked_lossless
+        } else {
+            self.membership.lossless
+        }));
     }
 
     fn lossless_up_to(&self, epoch: u64, since: Option<u64>) -> Lossless {
