@@ -3,6 +3,8 @@
 //! A simulator that finds nothing proves nothing until it is seen to find something. Outside of tests no mistake can be
 //! planted, and the checks for them are constants.
 
+use redoubt_insync::round;
+
 /// A rule that is deliberately broken.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Mistake {
@@ -125,3 +127,14 @@ pub(super) enum Mistake {
 
 /// The planted mistake, if any.
 pub(super) type Planted = redoubt_planted::Planted<Mistake>;
+
+/// The planted mistake, if it is one of the voting round.
+pub(super) fn planted_in_round(planted: Planted) -> round::Planted {
+    if planted.is(Mistake::ConfirmsOlderRecord) {
+        round::Planted::new(Some(round::Mistake::ConfirmsOlderRecord))
+    } else if planted.is(Mistake::TellsBeforeWrite) {
+        round::Planted::new(Some(round::Mistake::TellsBeforeWrite))
+    } else {
+        round::Planted::default()
+    }
+}

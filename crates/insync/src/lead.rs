@@ -1,12 +1,10 @@
-//! The parts of a change of the record that are the same for a Sentinel and for the node of a cluster (rules 2 to 5).
-//!
-//! The two leaders differ in who may lead, and in how votes travel. They share the purposes of a change, the pace of their
+//! What the leaders of both modes share around their [round](crate::round): the purposes of a change, the pace of their
 //! attempts, and the record that follows from a plan.
 
 use std::collections::BTreeSet;
 
 use crate::record::{EPOCHS_OF_TAKEOVER, EPOCHS_WITHOUT_MAJORITY, Holder, Record, Seat};
-use crate::{CopyId, Ms, Order, Set, Settings, Step};
+use crate::{CopyId, Ms, Set, Settings};
 
 /// How long a step of a change may take at the first attempt.
 pub const STEP_MS: Ms = 1000;
@@ -144,16 +142,10 @@ impl<A: Clone> Outline<'_, A> {
 }
 
 impl<A: crate::record::Address> Record<A> {
-    /// The order that asks the record's master to agree to it (rule 5).
-    pub fn ask(&self, lossless_since: Option<u64>) -> Order {
-        Order { epoch: self.epoch, copy: self.master.copy, step: Step::Ask(self.set(), lossless_since) }
-    }
-
-    /// The order that tells the record's master that a majority has it. [`Step::Tell`] explains the arguments.
-    pub fn tell(&self, hush_ms: Ms, lossless_since: Option<u64>) -> Order {
-        let Record { settings, ack_timeout_ms, .. } = *self;
-        let step = Step::Tell { set: self.set(), settings, ack_timeout_ms, hush_ms, lossless_since };
-        Order { step, ..self.ask(None) }
+    /// Whether the record's master, which serves the record of epoch `told`, may get the set that it wishes for (rule 4).
+    /// Otherwise it has to be appointed again: it may not wait for the copies of a record that it was not told.
+    pub fn may_amend(&self, told: u64) -> bool {
+        told == self.epoch
     }
 
     /// The settings as SENTINEL INSYNC and CLUSTER INSYNC show them.

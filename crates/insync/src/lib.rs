@@ -49,6 +49,8 @@
 //!     or goes on after a power cut. A master at another site wishes for all replicas at its own and at the serving one. The seats
 //!     move to the master's site, and only they judge the master and lead changes.
 //!
+//! [`round`] carries out rules 2, 3 and 5 for the leaders and voters of both modes.
+//!
 //! # Why no write is lost
 //!
 //! Let M acknowledge a write, and let N be told later that it is the master. Every record that names M has only copies that count at
@@ -137,6 +139,7 @@ pub mod plan;
 pub mod record;
 mod refusal;
 pub mod replace;
+pub mod round;
 mod sickness;
 mod silent_host;
 mod site;

@@ -36,9 +36,9 @@ impl Cluster {
                     self.disk.following = false;
                     self.assign_duty(Duty::Obey(order));
                 }
-                Action::Tell { draft, is_new } => {
+                Action::Tell { draft, order, is_new } => {
                     self.become_master(&draft, is_new);
-                    self.assign_duty(Duty::Obey(draft.record.tell(draft.hush_ms, draft.lossless_since)));
+                    self.assign_duty(Duty::Obey(order));
                 }
                 Action::WakeAt(at) => self.tend_records_at(at),
                 Action::Log(level, text) => self.log(level, text),

@@ -1,8 +1,6 @@
 //! The records that a node keeps, its promises about them (rule 2), and the notes by which both spread.
 //!
-//! Every note spreads the newest record, also to a node that has promised a higher epoch. That is safe: a record descends
-//! from all that reached a majority before its epoch, whoever holds it. The promise only forbids confirming it to its
-//! leader.
+//! Every note spreads the newest record. The [`Voter`] decides what is adopted and granted.
 //!
 //! A seat's random id is stored with its promise, and is lost with it. So a node may drop a record at any time, and does
 //! when no shard needs it any more.
@@ -11,12 +9,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use rand::RngExt;
+use redoubt_insync::round::Voter;
 
 use super::note::{Held, Note, Probe, ShardRecord, Verb};
 use crate::id::NodeId;
 use crate::members::{Key, MAX_NODES};
 use crate::message::Body;
-use crate::mistakes::Mistake;
+use crate::mistakes::{Mistake, Planted, planted_in_round};
 use crate::{Cluster, Ms, Output};
 
 /// The first pause before a note is repeated, and the longest while its shard has a set. It doubles in between.
@@ -76,6 +75,11 @@ impl Kept {
         self.record.as_ref().map_or(0, |record| record.epoch)
     }
 
+    /// This node as a voter on the record.
+    pub(super) fn as_voter(&self, planted: Planted) -> Voter<'_, ShardRecord> {
+        Voter { promised: self.promised, record: self.record.as_deref(), planted: planted_in_round(planted) }
+    }
+
     /// The record, unless the set has ended. A record that turns the set off ends it once its master was told.
     pub fn in_force(&self) -> Option<&Arc<ShardRecord>> {
         self.record.as_ref().filter(|record| record.settings.is_on() || self.told < record.epoch)
@@ -105,9 +109,9 @@ impl Cluster {
 
     /// Stores a record, if it is newer than ours.
     pub(super) fn keep_record(&mut self, shard: NodeId, record: &Arc<ShardRecord>) {
-        let is_own = shard == self.shard();
+        let (is_own, planted) = (shard == self.shard(), self.planted);
         let kept = self.keep(shard);
-        if record.epoch > kept.epoch() {
+        if kept.as_voter(planted).adopts(record) {
             kept.record = Some(record.clone());
             if is_own {
                 kept.spread_now();
@@ -144,19 +148,15 @@ impl Cluster {
         let me = &self.members[self.me];
         let trusts_as_master = me.master() == Some(sender) && !me.standing.master_forgot;
         let may_begin = note.shard != self.shard() || trusts_as_master;
-        let ignores_promise = self.planted.is(Mistake::ConfirmsOlderRecord);
-        let kept = self.keep(note.shard);
+        let planted = self.planted;
+        let own = self.keep(note.shard).as_voter(planted);
         let grants = match (note.verb, &note.record) {
             (Verb::Yes | Verb::No, _) => {
                 let seat = (note.verb == Verb::Yes).then_some(note.seat);
                 return self.insync.own.leader.count_answer(note.step, self.members[sender].id, seat);
             }
-            // No vote is given twice, not even to the same candidate: it may have forgotten what it did with the first.
-            (Verb::Vote, _) => note.epoch > kept.promised,
-            (Verb::Write, Some(record)) => {
-                let is_newest = kept.record == note.record && record.epoch == kept.promised;
-                (is_newest || ignores_promise) && (may_begin || !record.is_first)
-            }
+            (Verb::Vote, _) => own.votes_in(note.epoch),
+            (Verb::Write, Some(record)) => own.confirms(record) && (may_begin || !record.is_first),
             _ => false,
         };
         if grants {
@@ -278,7 +278,10 @@ impl Cluster {
         let (kept, is_own) = (&self.insync.kept[&shard], shard == self.shard());
         let Some(record) = &kept.record else {
             // A node that has lost the record does not know its seats.
-            return self.members.keys().into_iter().filter(|_| is_own && self.has_set()).collect();
+            if !is_own || !self.has_set() {
+                return BTreeSet::new();
+            }
+            return self.members.keys().into_iter().collect();
         };
         let named =
             record.holders().filter_map(|holder| holder.addr).chain(record.seated().filter(|_| is_own));

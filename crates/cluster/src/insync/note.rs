@@ -15,6 +15,7 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 use redoubt_insync::record::{Address, Record, Seat, list_text, parse_epoch};
+use redoubt_insync::round::Numbered;
 use redoubt_insync::{CopyId, MOST_REPLICAS};
 use redoubt_wire::slot_set::SlotSet;
 
@@ -165,6 +166,12 @@ impl Address for NodeId {
 /// The node that has a seat.
 pub(crate) fn node_of(seat: &Seat) -> Option<NodeId> {
     NodeId::from_word(&seat.run_id)
+}
+
+impl Numbered for ShardRecord {
+    fn epoch(&self) -> u64 {
+        self.set.epoch
+    }
 }
 
 impl Deref for ShardRecord {

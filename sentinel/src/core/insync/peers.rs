@@ -96,7 +96,12 @@ impl Core {
     }
 
     fn hear(&mut self, m: usize, report: &Report, is_write: bool, now: Ms) {
-        self.masters[m].insync.hear(report, !is_write && self.planted.is(Mistake::VoteWithoutRecord));
+        let master = &mut self.masters[m];
+        master.insync.hear(
+            report,
+            master.leader_epoch,
+            !is_write && self.planted.is(Mistake::VoteWithoutRecord),
+        );
         self.carry_out(m, now);
         self.hear_config_epoch(m, report.named, &report.seat.run_id, now);
     }

@@ -1,14 +1,13 @@
-//! A leader's steps from a plan to a record that is in force (rules 2, 3 and 5).
-//!
-//! A leader may die at any step. The record then differs from what the nodes know, so the next plan finds work.
+//! A node runs a [`Round`] on its shard's record: when it stands, whom it asks, how long it waits, and what it proposes.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use rand::{Rng, RngExt};
 use redoubt_history::Cause;
 use redoubt_insync::lead::{DueChange, Outline, STEP_MS, STRAGGLERS_MS, Stepped, next_epoch};
 use redoubt_insync::record::{HIGHEST_EPOCH, Holder, Record, Seat, ack_timeout_ms, has_leapt};
+use redoubt_insync::round::{Entry, Phase, Proposal, Quorum, Round, Task};
 use redoubt_wire::slot_set::SlotSet;
 
 use super::plan::Plan;
@@ -16,7 +15,7 @@ use super::{Action, Leader, Purpose, Scene};
 use crate::id::NodeId;
 use crate::insync::Successor;
 use crate::insync::note::{ShardRecord, Verb, node_of};
-use crate::mistakes::Mistake;
+use crate::mistakes::{Mistake, planted_in_round};
 use crate::{Level, Ms};
 
 /// The time for which a step that took too long doubles the limit of the next ones. Slow disks stay slow when the reason
@@ -29,34 +28,13 @@ const OBSTACLE_MS: Ms = 250;
 /// The time after which an obstacle to a change is logged. A master that has just started meets one for two seconds.
 const LASTING_MS: Ms = 3000;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Phase {
-    Vote,
-    Ask,
-    Write,
-    Tell,
-}
-
 /// Our attempt to change the record.
 #[derive(Debug)]
 pub(super) struct Change {
-    pub epoch: u64,
-    phase: Phase,
-    round: Round,
+    pub round: Round<NodeId>,
     pub draft: Option<Draft>,
     /// The reason why the next step gives the change up. The actions of the step that has failed still need it.
     failure: Option<String>,
-}
-
-/// The requests and answers of one phase.
-#[derive(Debug, Default)]
-struct Round {
-    step: u64,
-    since: Ms,
-    asked: BTreeSet<NodeId>,
-    /// The nodes that have agreed, each with the random part of its seat.
-    agreed: BTreeMap<NodeId, u64>,
-    is_contested: bool,
 }
 
 /// The change that an elected leader has decided on.
@@ -71,21 +49,14 @@ pub(crate) struct Draft {
     /// This node was told the record before as its master, and has only restarted since.
     pub resumes: bool,
     pub hush_ms: Ms,
-    pub lossless_since: Option<u64>,
-}
-
-impl Round {
-    fn seats(&self) -> BTreeSet<Seat> {
-        self.agreed.iter().map(|(id, seat)| Seat { run_id: id.to_string(), id: *seat }).collect()
-    }
 }
 
 impl Leader {
     /// Takes the next step. Returns whether another may follow at once.
     pub fn step(&mut self, scene: &Scene<'_>, rng: &mut impl Rng) -> bool {
-        if let Some(Change { epoch, failure: Some(why), .. }) = self.change.take_if(|it| it.failure.is_some())
+        if let Some(Change { round, failure: Some(why), .. }) = self.change.take_if(|it| it.failure.is_some())
         {
-            let text = format!("Gave up changing the in-sync set in epoch {epoch}: {why}");
+            let text = format!("Gave up changing the in-sync set in epoch {}: {why}", round.epoch());
             self.actions.push(Action::Log(Level::Notice, text));
             self.due_change
                 .iter_mut()
@@ -103,39 +74,33 @@ impl Leader {
 
     /// Counts an answer in a step: agreement by the node with this random part of its seat, or a refusal if that is `None`.
     pub fn count_answer(&mut self, step: u64, from: NodeId, seat: Option<u64>) {
-        if let Some(change) = self.change.as_mut().filter(|change| change.round.step == step) {
-            change.round.agreed.extend(seat.map(|seat| (from, seat)));
-            change.round.is_contested |= seat.is_none();
+        if let Some(change) = &mut self.change {
+            change.round.poll_mut().count(step, seat.map(|id| Seat { run_id: from.to_string(), id }));
         }
     }
 
     fn change_step(&mut self, scene: &Scene<'_>, rng: &mut impl Rng) -> Stepped {
-        let Some(Change { epoch, phase, round, draft, .. }) = &self.change else {
-            return Ok(self.await_turn(scene, rng));
-        };
-        let (epoch, phase, since, draft) = (*epoch, *phase, round.since, draft.clone());
-        let is_contested = round.is_contested;
+        let Some(Change { round, draft, .. }) = &mut self.change else { return self.await_turn(scene, rng) };
+        let (phase, since, is_contested) = (round.phase(), round.poll().since, round.poll().refusals > 0);
         let (Some(kept), Some(me)) = (scene.own_kept(), scene.summary) else {
             return Err("the node loads".into());
         };
-        let has_rival_record = kept.epoch() == epoch && matches!(phase, Phase::Vote | Phase::Ask);
-        let is_outrun = kept.promised > epoch || has_rival_record;
-        if is_outrun && phase != Phase::Tell {
+        let has_rival_record = kept.epoch() == round.epoch() && phase < Phase::Write;
+        if round.is_outrun(kept.as_voter(scene.planted)) || has_rival_record {
             return Err("another node stands in a later epoch".into());
         }
         if draft.as_ref().is_some_and(|draft| draft.record.master.copy != me.copy) {
             return Err("this node's data were replaced".into());
         }
-        let (promised, told) = (me.promised, me.terms.epoch);
-        let went_on = match (phase, draft) {
-            (Phase::Ask, Some(draft)) => promised == epoch && self.begin_write(scene, rng, &draft),
-            (Phase::Write, Some(draft)) => self.write_step(scene, rng, &draft),
-            (Phase::Tell, _) if told < epoch => false,
-            (Phase::Tell, _) => {
+        let went_on = match phase {
+            Phase::Vote | Phase::Read => self.vote_step(scene, rng)?,
+            Phase::Yield | Phase::Ask => round.heed(me.copy, me.promised) && self.begin_phase(scene, rng)?,
+            Phase::Write => self.write_step(scene, rng)?,
+            Phase::Tell if me.terms.epoch < round.epoch() => false,
+            Phase::Tell => {
                 (self.change, self.due_change) = (None, None);
                 true
             }
-            _ => self.vote_step(scene, rng, epoch)?,
         };
         let failures = self.due_change.map_or(0, |due| due.failures);
         let (slow_steps, until) = self.slow_steps;
@@ -155,7 +120,7 @@ impl Leader {
     }
 
     /// Begins an election if a change is due and our turn has come.
-    fn await_turn(&mut self, scene: &Scene<'_>, rng: &mut impl Rng) -> bool {
+    fn await_turn(&mut self, scene: &Scene<'_>, rng: &mut impl Rng) -> Stepped {
         let now = scene.now;
         let planned = self.plan(scene, now);
         if let Some(why) = self.blockage.note(planned.as_ref().err(), now, LASTING_MS) {
@@ -166,7 +131,7 @@ impl Leader {
         self.wake_at(again_at);
         let Ok(Some(plan @ Plan { purpose, .. })) = planned else {
             self.due_change.take_if(|due| due.has_lapsed(now));
-            return false;
+            return Ok(false);
         };
         let is_urgent = |purpose| purpose != Purpose::Tidy;
         self.due_change.take_if(|due| is_urgent(due.purpose) != is_urgent(purpose));
@@ -182,97 +147,94 @@ impl Leader {
         }
         if now < from {
             self.wake_at(from);
-            return false;
+            return Ok(false);
         }
         let known = scene.own_kept().map_or(0, |kept| kept.promised.max(kept.told));
         let known = known.max(scene.promised_elsewhere).max(scene.summary.map_or(0, |me| me.promised));
         let epoch =
             next_epoch(known, !plan.needs_majority && purpose != Purpose::Start, scene.stands_by(scene.me));
         if epoch > HIGHEST_EPOCH {
-            return false;
+            return Ok(false);
         }
         self.actions.push(Action::Promise(epoch));
-        self.change =
-            Some(Change { epoch, phase: Phase::Vote, round: Round::default(), draft: None, failure: None });
-        self.begin_phase(scene, rng, Phase::Vote);
-        true
+        let round = Round::new(epoch, planted_in_round(scene.planted));
+        self.change = Some(Change { round, draft: None, failure: None });
+        self.begin_phase(scene, rng)
     }
 
-    fn begin_phase(&mut self, scene: &Scene<'_>, rng: &mut impl Rng, phase: Phase) {
-        let round = Round { step: rng.random(), since: scene.now, ..Round::default() };
-        let step = round.step;
-        if let Some(change) = &mut self.change {
-            (change.phase, change.round) = (phase, round);
-        }
-        if matches!(phase, Phase::Vote | Phase::Write) {
-            // Our own vote or record counts like any other once it is on disk. The seats write meanwhile.
-            self.actions.push(Action::Save { step });
-        }
-    }
-
-    fn vote_step(&mut self, scene: &Scene<'_>, rng: &mut impl Rng, epoch: u64) -> Stepped {
-        let since = self.due_since().unwrap_or(0);
-        // Our record is by now the newest among the voters, since each vote carried the voter's record.
-        let plan = self.plan(scene, since)?.ok_or("it is no longer needed")?;
-        let (Some(Change { round, .. }), base) = (&self.change, scene.record()) else {
+    /// Carries out the task with which the round's present phase begins.
+    fn begin_phase(&mut self, scene: &Scene<'_>, rng: &mut impl Rng) -> Stepped {
+        let (Some(Change { round, draft, .. }), Some(kept)) = (&mut self.change, scene.own_kept()) else {
             return Ok(false);
         };
-        let goes_alone = !plan.needs_majority && plan.purpose != Purpose::Start;
-        if goes_alone && base.is_some_and(|base| !has_leapt(base.epoch, epoch)) {
-            return Err("most voters went out of reach during the election".into());
+        let step = rng.random();
+        match (round.begin_step(step, scene.now, kept.as_voter(scene.planted))?, draft) {
+            (Task::Write(_), Some(draft)) => {
+                self.actions.extend([Action::Keep(draft.record.clone()), Action::Save { step }])
+            }
+            (Task::Order(order), Some(draft)) if round.phase() == Phase::Tell => {
+                let is_new = self.appointed != draft.record.appointed;
+                self.appointed = draft.record.appointed;
+                if draft.plan.purpose == Purpose::Replace(Cause::AcceptLoss) {
+                    self.accepts_loss_until = None;
+                }
+                self.actions.push(Action::Tell { draft: Box::new(draft.clone()), order, is_new });
+            }
+            (Task::Order(order), _) => self.actions.push(Action::Ask(order)),
+            _ => self.actions.push(Action::Save { step }),
         }
-        let has_majority = base.is_some_and(|base| scene.is_majority(base, &round.seats()));
-        let has_required = plan.required.iter().all(|id| round.agreed.contains_key(id));
-        let is_elected = has_required && (has_majority || !plan.needs_majority);
-        if !is_elected {
-            let seated = scene
-                .own_kept()
-                .and_then(|kept| kept.record.as_ref())
-                .into_iter()
-                .flat_map(|base| base.seated());
-            self.send_requests(scene, Verb::Vote, seated.chain(plan.required).collect());
-            return Ok(false);
-        }
-        let draft = self.draft(scene, epoch, plan, &round.agreed).ok_or("the node loads")?;
-        if let Some(change) = &mut self.change {
-            change.draft = Some(draft.clone());
-        }
-        if draft.plan.purpose.is_amendment() {
-            return Ok(self.begin_write(scene, rng, &draft));
-        }
-        self.begin_phase(scene, rng, Phase::Ask);
-        self.actions.push(Action::Ask(draft.record.ask(draft.lossless_since)));
         Ok(true)
     }
 
-    fn write_step(&mut self, scene: &Scene<'_>, rng: &mut impl Rng, draft: &Draft) -> bool {
-        let (Some(Change { round, .. }), record) = (&self.change, &draft.record) else {
-            return false;
+    /// Counts the votes. The plan is made anew with each of them, so an elected node proposes at once.
+    fn vote_step(&mut self, scene: &Scene<'_>, rng: &mut impl Rng) -> Stepped {
+        let plan = self.plan(scene, self.due_since().unwrap_or(0))?.ok_or("it is no longer needed")?;
+        let serves_as = self.serves_set(scene.summary).then_some(self.appointed);
+        let (Some(Change { round, draft, .. }), base) = (&mut self.change, scene.record()) else {
+            return Ok(false);
         };
-        let required = draft.plan.required.iter().copied().filter(|_| record.is_first);
+        let goes_alone = !plan.needs_majority && plan.purpose != Purpose::Start;
+        if goes_alone && base.is_some_and(|base| !has_leapt(base.epoch, round.epoch())) {
+            return Err("most voters went out of reach during the election".into());
+        }
+        let votes = &round.poll().agreed;
+        let quorum = match base {
+            _ if !plan.needs_majority => Quorum::Waived,
+            Some(base) => scene.usual_quorum(base, votes),
+            None => Quorum::Majority,
+        };
+        let has_required = plan.required.iter().all(|id| seat_of(*id, votes).is_some());
+        if !has_required || !round.elect(base.map(|base| &base.set), quorum) {
+            let newest = scene.own_kept().and_then(|kept| kept.record.as_ref());
+            let seated = newest.into_iter().flat_map(|record| record.seated());
+            self.send_requests(scene, Verb::Vote, seated.chain(plan.required).collect());
+            return Ok(false);
+        }
+        let (decided, proposal) = scene.draft(round, plan, serves_as).ok_or("the node loads")?;
+        *draft = Some(decided);
+        round.propose(proposal);
+        self.begin_phase(scene, rng)
+    }
+
+    fn write_step(&mut self, scene: &Scene<'_>, rng: &mut impl Rng) -> Stepped {
+        let Some(Change { round, draft: Some(Draft { plan, record, .. }), .. }) = &mut self.change else {
+            return Ok(false);
+        };
+        let required = if record.is_first { plan.required.clone() } else { BTreeSet::new() };
         // A node of the shard is bound by the record only if it knows that it belongs to this shard.
         let is_bound = |id: &NodeId| {
             let is_ours =
                 scene.members.find(id).is_some_and(|key| scene.members[key].master() == Some(scene.me));
             !is_ours || scene.peers.get(id).is_some_and(|peer| peer.held.is_some())
         };
-        let is_written = scene.is_majority(record, &round.seats())
-            && required.clone().all(|id| round.agreed.contains_key(&id) && is_bound(&id));
-        if !is_written && !scene.planted.is(Mistake::TellsBeforeWrite) {
-            self.send_requests(scene, Verb::Write, record.seated().chain(required).collect());
-            return false;
+        let agreed = &round.poll().agreed;
+        let has_required = required.iter().all(|id| seat_of(*id, agreed).is_some() && is_bound(id));
+        if has_required && round.tally_writes(scene.usual_quorum(record, agreed)) {
+            return self.begin_phase(scene, rng);
         }
-        self.begin_phase(scene, rng, Phase::Tell);
-        let is_new = std::mem::replace(&mut self.appointed, record.appointed) != record.appointed;
-        self.accepts_loss_until.take_if(|_| draft.plan.purpose == Purpose::Replace(Cause::AcceptLoss));
-        self.actions.push(Action::Tell { draft: Box::new(draft.clone()), is_new });
-        true
-    }
-
-    fn begin_write(&mut self, scene: &Scene<'_>, rng: &mut impl Rng, draft: &Draft) -> bool {
-        self.actions.push(Action::Keep(draft.record.clone()));
-        self.begin_phase(scene, rng, Phase::Write);
-        true
+        let nodes = record.seated().chain(required).collect();
+        self.send_requests(scene, Verb::Write, nodes);
+        Ok(false)
     }
 
     /// Sends the phase's request to those of `nodes` that have not had it.
@@ -283,74 +245,77 @@ impl Leader {
             if to != scene.me
                 && node.insync.speaks
                 && node.reachable().is_some()
-                && round.asked.insert(node.id)
+                && round.poll_mut().asked.insert(node.id.to_string())
             {
-                self.actions.push(Action::Request { to, verb, step: round.step });
+                self.actions.push(Action::Request { to, verb, step: round.poll().step });
             }
         }
     }
+}
 
-    /// Makes the record of our epoch from a plan and the votes for it.
+/// The seat of a node among `seats`.
+fn seat_of(id: NodeId, seats: &BTreeSet<Seat>) -> Option<&Seat> {
+    seats.iter().find(|seat| node_of(seat) == Some(id))
+}
+
+impl Scene<'_> {
+    /// Makes the record of a round that is won. If this node serves a set, it `serves_as` the master appointed in that epoch.
     fn draft(
         &self,
-        scene: &Scene<'_>,
-        epoch: u64,
+        round: &Round<NodeId>,
         plan: Plan,
-        votes: &BTreeMap<NodeId, u64>,
-    ) -> Option<Draft> {
-        let (me, base) = (scene.summary?, scene.record());
-        let continues =
-            base.filter(|base| self.serves_set(scene.summary) && base.appointed == self.appointed);
+        serves_as: Option<u64>,
+    ) -> Option<(Draft, Proposal<NodeId>)> {
+        let (me, base, epoch) = (self.summary?, self.record(), round.epoch());
+        let continues = base.filter(|base| serves_as == Some(base.appointed));
         let keeps_slots = continues.is_some() || matches!(plan.purpose, Purpose::Start | Purpose::Withdraw);
         // Without a majority the base may be an old record, so its word on this node's data does not count either.
         let is_member = plan.needs_majority && base.is_some_and(|base| base.has(me.copy));
         let is_outsider = !keeps_slots && !is_member && !plan.is_heir;
         let slots = match base {
-            _ if keeps_slots => scene.members[scene.me].slots.clone(),
+            _ if keeps_slots => self.members[self.me].slots.clone(),
             Some(base) if !is_outsider => base.slots.clone(),
             base => {
                 let is_replaced =
-                    plan.needs_majority && base.is_some_and(|base| base.master.addr != Some(scene.id()));
-                Arc::new(scene.slots_after_loss(base.map(|base| &*base.slots), is_replaced))
+                    plan.needs_majority && base.is_some_and(|base| base.master.addr != Some(self.id()));
+                Arc::new(self.slots_after_loss(base.map(|base| &*base.slots), is_replaced))
             }
         };
-        let seat_of = |id: &NodeId| match votes.get(id) {
-            Some(seat) => Some(Seat { run_id: id.to_string(), id: *seat }),
-            None => base?.seats.iter().find(|seat| node_of(seat) == Some(*id)).cloned(),
-        };
+        let seat = |id: &NodeId| seat_of(*id, round.voters()).or_else(|| seat_of(*id, &base?.seats)).cloned();
         let outline = Outline {
             epoch,
             is_amendment: plan.purpose.is_amendment(),
-            master: Holder { copy: me.copy, addr: Some(scene.id()) },
+            master: Holder { copy: me.copy, addr: Some(self.id()) },
             set: &plan.set,
             settings: plan.settings,
-            ack_timeout_ms: ack_timeout_ms(scene.config.node_timeout_ms),
-            seats: plan.seats.as_ref().map(|nodes| nodes.iter().filter_map(seat_of).collect()),
+            ack_timeout_ms: ack_timeout_ms(self.config.node_timeout_ms),
+            seats: plan.seats.as_ref().map(|nodes| nodes.iter().filter_map(seat).collect()),
         };
-        let set = outline.record(base.map(|base| &base.set), |copy| scene.node_with(copy))?;
+        let set = outline.record(base.map(|base| &base.set), |copy| self.node_with(copy))?;
         let set = Record { appointed: continues.map_or(epoch, |base| base.appointed), ..set };
         let record = Arc::new(ShardRecord { set, slots, is_first: plan.purpose == Purpose::Start });
         let lossless_since = match base {
-            Some(base) if is_member => scene.view(base, 0).lossless_since(base, scene.me),
+            Some(base) if is_member => self.view(base, 0).lossless_since(base, self.me),
             _ => None,
         };
         // A takeover that was interrupted is repeated as a reappointment too.
-        let was_told = base.zip(scene.own_kept()).is_some_and(|(base, kept)| kept.told >= base.appointed);
-        let (resumes, hush_ms) = (plan.purpose == Purpose::Reappoint && was_told, scene.hush_ms(&plan));
+        let was_told = base.zip(self.own_kept()).is_some_and(|(base, kept)| kept.told >= base.appointed);
+        let (resumes, hush_ms) = (plan.purpose == Purpose::Reappoint && was_told, self.hush_ms(&plan));
         // In the middle of a switch, the record names the new site already, and the voters are still at the lost one.
-        let mut voters = base.iter().flat_map(|base| base.seated()).filter_map(|id| scene.members.find(&id));
-        let takes_over = scene.stands_by(scene.me)
-            || (!plan.needs_majority && voters.any(|key| scene.is_at_other_site(&scene.members[key])));
+        let mut voters = base.iter().flat_map(|base| base.seated()).filter_map(|id| self.members.find(&id));
+        let takes_over = self.stands_by(self.me)
+            || (!plan.needs_majority && voters.any(|key| self.is_at_other_site(&self.members[key])));
         let successor = match is_outsider {
             false => Successor::Member,
-            true if takes_over && !scene.planted.is(Mistake::StandbyTrustsRecords) => Successor::Standby,
+            true if takes_over && !self.planted.is(Mistake::StandbyTrustsRecords) => Successor::Standby,
             true => Successor::Outsider,
         };
-        Some(Draft { plan, record, successor, keeps_slots, resumes, hush_ms, lossless_since })
+        // A master that hands over has yielded before the election.
+        let entry = if plan.purpose.is_amendment() { Entry::Amendment } else { Entry::Appointment };
+        let proposal = Proposal { record: record.set.clone(), entry, hush_ms, lossless_since };
+        Some((Draft { plan, record, successor, keeps_slots, resumes, hush_ms }, proposal))
     }
-}
 
-impl Scene<'_> {
     /// The slots of a shard that goes on with data from outside its set. Those cannot settle a migration, so the bus
     /// decides wherever it names an owner, and a loss in one shard takes no slot from another.
     ///

@@ -13,7 +13,7 @@
 //! | `seats.rs` | which nodes keep the record |
 //! | `sites.rs` | nodes that stand by at another site |
 //! | `hush.rs` | how long a new master waits |
-//! | `change.rs` | the steps from a plan to a record that is in force |
+//! | `change.rs` | when to stand, and the messages and timers of the [`Round`](redoubt_insync::round::Round) |
 
 mod change;
 mod hush;
@@ -68,6 +68,7 @@ pub(super) enum Action {
     /// Take the master's role on the bus, and tell our own engine. The appointment may be new.
     Tell {
         draft: Box<Draft>,
+        order: Order,
         is_new: bool,
     },
     /// Ask the leader again at this time.
@@ -137,7 +138,7 @@ impl Leader {
 
     /// The epoch in which this node is a candidate or the leader, if it is.
     pub fn leads(&self) -> Option<u64> {
-        self.change.as_ref().map(|change| change.epoch)
+        self.change.as_ref().map(|change| change.round.epoch())
     }
 
     /// The purpose of the record that this node is about to write, or has written and was not told yet.

@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 
 use redoubt_history::Cause;
 use redoubt_insync::record::{Seat, ack_timeout_ms};
+use redoubt_insync::round::Quorum;
 use redoubt_insync::{CopyId, Set, Settings, State, Summary};
 
 use super::seats::FEWEST_SEATS;
@@ -128,7 +129,7 @@ impl Leader {
         };
         if is_named {
             return match self.serves_set(scene.summary) {
-                true if me.terms.epoch == base.epoch => self.plan_amendment(scene, me, base),
+                true if base.may_amend(me.terms.epoch) => self.plan_amendment(scene, me, base),
                 true => {
                     Ok(Some(Plan { set: base.set(), ..Plan::new(Purpose::Reappoint, me, base.settings) }))
                 }
@@ -392,7 +393,7 @@ impl Scene<'_> {
     /// Checks that enough seats are in reach to change `record`.
     pub fn check_majority(&self, record: &ShardRecord) -> Result<(), String> {
         let in_reach = self.seats_in_reach(record);
-        if self.is_majority(record, &in_reach) {
+        if record.is_majority(&in_reach) || self.usual_quorum(record, &in_reach) == Quorum::Waived {
             return Ok(());
         }
         Err(format!(
@@ -402,17 +403,13 @@ impl Scene<'_> {
         ))
     }
 
-    pub(super) fn is_majority(&self, record: &ShardRecord, seats: &BTreeSet<Seat>) -> bool {
-        record.is_majority(seats) || self.is_mistaken_for_majority(record, seats)
-    }
-
-    /// Whether a planted mistake lets too few seats pass.
-    fn is_mistaken_for_majority(&self, record: &ShardRecord, seats: &BTreeSet<Seat>) -> bool {
+    /// A majority, unless a planted mistake lets `seats` pass without one.
+    pub(super) fn usual_quorum(&self, record: &ShardRecord, seats: &BTreeSet<Seat>) -> Quorum {
         let agreed = || record.seats.intersection(seats).count();
-        if self.planted.is(Mistake::NoMajorityOfSeats) {
-            return 2 * (agreed() + 1) > record.seats.len();
-        }
         let held = || record.seats.iter().filter(|seat| self.is_held(seat)).count();
-        self.planted.is(Mistake::ForgetShrinksMajority) && 2 * agreed() > held()
+        let is_mistaken = (self.planted.is(Mistake::NoMajorityOfSeats)
+            && 2 * (agreed() + 1) > record.seats.len())
+            || (self.planted.is(Mistake::ForgetShrinksMajority) && 2 * agreed() > held());
+        if is_mistaken { Quorum::Waived } else { Quorum::Majority }
     }
 }

@@ -126,11 +126,9 @@ fn a_member_is_elected_asks_its_engine_and_is_told_only_what_a_majority_has_writ
     stage.leader.count_answer(*step, id('b'), Some(2));
     assert!(stage.run(5003).is_empty());
     stage.agree(*step);
-    let [Action::Tell { draft, is_new: true }] = &stage.run(5004)[..] else { panic!() };
-    assert_eq!(
-        (draft.hush_ms, draft.lossless_since, draft.successor),
-        (1000, Some(6), crate::insync::Successor::Member)
-    );
+    let [Action::Tell { draft, order, is_new: true }] = &stage.run(5004)[..] else { panic!() };
+    assert!(matches!(order.step, Step::Tell { hush_ms: 1000, lossless_since: Some(6), .. }), "{order}");
+    assert_eq!((draft.hush_ms, draft.successor), (1000, crate::insync::Successor::Member));
 }
 
 #[test]
@@ -189,6 +187,5 @@ fn a_rebooted_member_waits_for_its_master_and_then_vouches_for_no_earlier_record
     assert!(matches!(&stage.run(14_999)[..], [Action::Log(_, text)] if text.contains("back from a reboot")));
     let step = stage.stand(15_000);
     stage.agree(step);
-    stage.run(15_001);
-    assert_eq!(stage.leader.change.unwrap().draft.unwrap().lossless_since, None);
+    assert!(matches!(stage.run(15_001)[..], [Action::Ask(Order { step: Step::Ask(_, None), .. })]));
 }

@@ -5,10 +5,11 @@
 
 use redoubt_insync::lead::{Outline, Stepped};
 use redoubt_insync::record::Holder;
-use redoubt_insync::{CopyId, LONGEST_ACK_TIMEOUT_MS, Order, Step};
+use redoubt_insync::round::{Entry, Proposal, Round, Task};
+use redoubt_insync::{LONGEST_ACK_TIMEOUT_MS, Order, Step};
 
 use super::scene::Node;
-use super::stand::{Change, Phase};
+use super::stand::{Change, Stage};
 use super::{Action, Leader, Plan, Purpose, Scene, Verb};
 use crate::core::Level;
 use crate::core::coordinated::catch_up_ms;
@@ -19,32 +20,22 @@ use crate::core::mistakes::Mistake;
 use crate::core::model::Cause;
 use crate::core::timers::{Due, Ms};
 
-/// The change of the in-sync record that a leader has decided on.
-#[derive(Clone, Debug)]
-pub(super) struct Draft {
-    pub plan: Plan,
-    record: Record,
-    hush_ms: Ms,
-    lossless_since: Option<u64>,
-    /// The time at which the master that hands over is next asked for its replicas' offsets.
-    poll_at: Ms,
-}
-
 impl Leader {
     /// Creates the in-sync record of our epoch, and takes the first step towards putting it into effect.
     pub(super) fn lead(&mut self, scene: &Scene<'_>, plan: Plan) -> Stepped {
-        let Some(change) = &self.change else { return Ok(false) };
-        let (purpose, base) = (plan.purpose, change.base.as_ref().filter(|base| base.settings.is_on()));
+        let Some(round) = self.change.as_ref().and_then(Change::round) else { return Ok(false) };
+        let (purpose, base) = (plan.purpose, round.base().filter(|base| base.settings.is_on()));
         // An accepted loss may start from an outdated record.
         let newest = if purpose == Purpose::Replace(Cause::AcceptLoss) { None } else { base };
+        // The purpose may be another than that for which the votes were enough.
         if let Some(base) = newest {
-            scene.check_majority(base, &change.voters)?;
+            scene.check_majority(base, round.voters())?;
         } else if purpose == Purpose::Start {
-            scene.check_founders(change.voters.len())?;
-            scene.check_everybody(&change.voters)?;
+            scene.check_founders(round.voters().len())?;
+            scene.check_everybody(round.voters())?;
         }
-        let nodes = scene.nodes(Some(change.step.number));
-        let record = change.next_record(scene, &plan, &nodes).ok_or("the master is gone")?;
+        let nodes = scene.nodes(Some(round.poll().step));
+        let record = scene.next_record(round, &plan, &nodes).ok_or("the master is gone")?;
         debug_assert!(plan.set.contains(plan.copy), "a master is a member of its set (rule 4)");
         debug_assert_eq!(
             Record::parse(&record.to_string()).as_ref(),
@@ -54,14 +45,10 @@ impl Leader {
         let hush_ms = self.hush_ms(scene, base, &plan, &nodes);
         let lossless_since =
             newest.and_then(|base| scene.view(newest, &nodes).lossless_since(base, plan.node));
-        let draft = Draft { hush_ms, lossless_since, plan, record, poll_at: scene.now };
-        if let Some(change) = &mut self.change {
-            (change.purpose, change.draft) = (purpose, Some(draft.clone()));
-        }
         if let Purpose::Replace(_) = purpose {
-            self.actions.push(Action::Elected(draft.plan.node));
+            self.actions.push(Action::Elected(plan.node));
         }
-        let (name, addr) = (&scene.cfg.name, draft.record.master.name());
+        let (name, addr) = (&scene.cfg.name, record.master.name());
         let warning = match purpose {
             Purpose::Restore => Some(format!(
                 "A backup was restored on {addr}: the in-sync set of {name} begins anew with it"
@@ -72,12 +59,18 @@ impl Leader {
             _ => None,
         };
         self.actions.extend(warning.map(|text| Action::Log(Level::Warning, text)));
-        let first = match draft.plan.yielder {
-            _ if purpose.is_amendment() => Phase::Write,
-            Some(_) => Phase::Yield,
-            None => Phase::Ask,
+        let entry = match plan.yielder {
+            _ if purpose.is_amendment() => Entry::Amendment,
+            Some(_) => Entry::Handover,
+            None => Entry::Appointment,
         };
-        self.take_step(scene, first, &draft)
+        if let Some(change) = &mut self.change
+            && let Stage::Round(round) = &mut change.stage
+        {
+            round.propose(Proposal { record, entry, hush_ms, lossless_since });
+            (change.purpose, change.plan) = (purpose, Some(plan));
+        }
+        self.begin_phase(scene)
     }
 
     /// How long another master may still answer reads on the strength of old acknowledgements (rule 9).
@@ -104,122 +97,126 @@ impl Leader {
         if has_ended && was_only_one { 0 } else { hush_ms }
     }
 
-    fn take_step(&mut self, scene: &Scene<'_>, phase: Phase, draft: &Draft) -> Stepped {
-        let Draft { plan, record, .. } = draft;
-        let step = self.begin_phase(scene, phase);
-        let seen = scene.link(plan.node).and_then(|link| link.seen.as_ref());
-        let (node, order) = match (phase, plan.yielder) {
-            (Phase::Yield, Some((old, copy))) => {
-                (old, Order { epoch: record.epoch, copy, step: Step::Yield })
-            }
-            (Phase::Ask, _) => (plan.node, record.ask(draft.lossless_since)),
-            (Phase::Tell, _) => (plan.node, record.tell(draft.hush_ms, draft.lossless_since)),
-            _ => return self.begin_write(scene, draft),
+    /// Carries out the task with which the round's present phase begins.
+    pub(super) fn begin_phase(&mut self, scene: &Scene<'_>) -> Stepped {
+        let step = self.next_step();
+        let Some(Change { stage: Stage::Round(round), plan, .. }) = &mut self.change else {
+            return Ok(false);
         };
-        scene.link(node).ok_or("the node is forgotten")?;
-        if phase == Phase::Yield {
-            self.actions.push(Action::Pause { node, step });
+        match (round.begin_step(step, scene.now, scene.as_voter(&self.record))?, plan) {
+            (Task::Vote, _) => self.actions.push(Action::Save { step }),
+            (Task::Order(order), Some(plan)) => self.actions.extend(scene.deliver(order, plan, step)?),
+            (Task::Write(record), Some(Plan { purpose, .. })) => {
+                if let Purpose::Replace(cause) = *purpose {
+                    (self.order, self.led) = (None, Some((record.config_epoch, cause)));
+                }
+                self.actions.push(Action::Save { step });
+                self.keep_record(record);
+                self.ask_voters(scene, Verb::Write, &mut Due::never())?;
+            }
+            // The next step surveys the nodes.
+            _ => {}
         }
-        let promotes = phase == Phase::Ask && seen.is_some_and(|seen| !seen.is_master);
-        let order =
-            if promotes { Action::Promote { node, order } } else { Action::Order { node, order, step } };
-        self.actions.extend([order, Action::Survey { node, step }]);
         Ok(true)
     }
 
-    fn begin_write(&mut self, scene: &Scene<'_>, Draft { plan, record, .. }: &Draft) -> Stepped {
-        if self.epoch() >= record.epoch {
-            return Err("there is another record of this epoch".into());
-        }
-        self.keep_record(record.clone());
-        if let Purpose::Replace(cause) = plan.purpose {
-            (self.order, self.led) = (None, Some((record.config_epoch, cause)));
-        }
-        self.ask_voters(scene, Verb::Write, &mut Due::never()).map(|_| true)
-    }
-
-    pub(super) fn lead_step(&mut self, scene: &Scene<'_>, due: &mut Due) -> Stepped {
-        let Some(change) = &self.change else { return Ok(false) };
-        let Some(draft) = change.draft.clone() else { return Ok(false) };
-        let new = (draft.plan.node, draft.plan.copy);
-        let next = match (change.phase, draft.plan.yielder) {
-            (Phase::Yield, Some(old)) => {
-                if due.passed(
-                    scene.now,
-                    change.step.since + catch_up_ms(self.cause(), scene.cfg.down_after_ms) + 1,
-                ) {
-                    return Err("the replicas did not catch up while writes were paused".into());
-                }
-                let Some(seen) = change.outcome(scene, old)? else { return Ok(false) };
-                if seen.status.unacknowledged_bytes > 0 {
-                    self.poll_yielder(scene, old.0, due);
-                    return Ok(false);
-                }
-                self.actions.push(Action::CaughtUp);
-                Phase::Ask
-            }
-            (Phase::Ask, _) => {
-                let Some(seen) = change.outcome(scene, new)? else { return Ok(false) };
-                // Sentinels that do not know us may have made a first record of their own. The node decides between
-                // their record and ours.
-                let base_epoch = change.base.as_ref().map_or(0, |base| base.epoch);
-                if seen.knows_set_after(base_epoch) && change.purpose != Purpose::Replace(Cause::AcceptLoss) {
-                    return Err("the node knows a record that we lack".into());
-                }
-                Phase::Write
-            }
-            (Phase::Write, _) => {
-                if scene.check_majority(&draft.record, &change.step.agreed).is_err()
-                    && !scene.planted.is(Mistake::TellsBeforeWrite)
-                {
-                    return self.ask_voters(scene, Verb::Write, due);
-                }
-                Phase::Tell
-            }
-            _ => {
-                if change.outcome(scene, new)?.is_none() {
-                    return Ok(false);
-                }
-                if draft.record.appointed == draft.record.epoch {
-                    self.actions.push(Action::Gather(draft.plan));
-                }
-                self.due_change = None;
-                self.end_change();
-                return Ok(true);
-            }
+    /// Waits until the master has yielded, and its replicas have all that it has.
+    pub(super) fn yield_step(&mut self, scene: &Scene<'_>, due: &mut Due) -> Stepped {
+        let limit_ms = catch_up_ms(self.cause(), scene.cfg.down_after_ms);
+        let Some(Change { stage: Stage::Round(round), plan: Some(plan), survey_at, .. }) = &mut self.change
+        else {
+            return Ok(false);
         };
-        self.take_step(scene, next, &draft)
+        let (Some((node, _)), since) = (plan.yielder, round.poll().since) else { return Ok(false) };
+        if due.passed(scene.now, since + limit_ms + 1) {
+            return Err("the replicas did not catch up while writes were paused".into());
+        }
+        let Some(Seen { status, .. }) = scene.outcome(round, node)? else { return Ok(false) };
+        if status.unacknowledged_bytes == 0 && round.heed(status.copy, status.promised) {
+            self.actions.push(Action::CaughtUp);
+            return self.begin_phase(scene);
+        }
+        if due.passed(scene.now, *survey_at) {
+            *survey_at = scene.now + 1 + (scene.now - since) / 10;
+            self.actions.push(Action::Survey { node, step: round.poll().step });
+        }
+        Ok(false)
     }
 
-    fn poll_yielder(&mut self, scene: &Scene<'_>, node: LinkKey, due: &mut Due) {
-        let Some(Change { step, draft: Some(draft), .. }) = &mut self.change else { return };
-        if due.passed(scene.now, draft.poll_at) {
-            draft.poll_at = scene.now + 1 + (scene.now - step.since) / 10;
-            self.actions.push(Action::Survey { node, step: step.number });
+    pub(super) fn ask_step(&mut self, scene: &Scene<'_>) -> Stepped {
+        let Some(Change { stage: Stage::Round(round), plan: Some(plan), .. }) = &mut self.change else {
+            return Ok(false);
+        };
+        let Some(seen) = scene.outcome(round, plan.node)? else { return Ok(false) };
+        // Sentinels that do not know us may have made a first record of their own. The node decides between their record
+        // and ours.
+        let base_epoch = round.base().map_or(0, |base| base.epoch);
+        if seen.knows_set_after(base_epoch) && plan.purpose != Purpose::Replace(Cause::AcceptLoss) {
+            return Err("the node knows a record that we lack".into());
         }
+        if round.heed(seen.status.copy, seen.status.promised) { self.begin_phase(scene) } else { Ok(false) }
+    }
+
+    pub(super) fn write_step(&mut self, scene: &Scene<'_>, due: &mut Due) -> Stepped {
+        let Some(Change { stage: Stage::Round(round), .. }) = &mut self.change else { return Ok(false) };
+        if round.tally_writes(scene.usual_quorum(&round.poll().agreed)) {
+            return self.begin_phase(scene);
+        }
+        self.ask_voters(scene, Verb::Write, due)
+    }
+
+    pub(super) fn tell_step(&mut self, scene: &Scene<'_>) -> Stepped {
+        let Some(Change { stage: Stage::Round(round), plan: Some(plan), .. }) = &self.change else {
+            return Ok(false);
+        };
+        if scene.outcome(round, plan.node)?.is_none() {
+            return Ok(false);
+        }
+        if round.record().is_some_and(|record| record.appointed == record.epoch) {
+            self.actions.push(Action::Gather(plan.clone()));
+        }
+        self.due_change = None;
+        self.end_change();
+        Ok(true)
     }
 }
 
-impl Change {
-    fn next_record(&self, scene: &Scene<'_>, plan: &Plan, nodes: &[Node<'_>]) -> Option<Record> {
-        let base =
-            self.base.as_ref().filter(|base| base.settings.is_on() || plan.purpose == Purpose::Reappoint);
+impl<'a> Scene<'a> {
+    /// The actions that bring an order to its node, with a survey behind it.
+    fn deliver(&self, order: Order, plan: &Plan, step: u64) -> Result<Vec<Action>, String> {
+        let node = match plan.yielder {
+            Some((master, _)) if order.step == Step::Yield => master,
+            _ => plan.node,
+        };
+        let link = self.link(node).ok_or("the node is forgotten")?;
+        let is_replica = link.seen.as_ref().is_some_and(|seen| !seen.is_master);
+        let survey = Action::Survey { node, step };
+        Ok(match order.step {
+            Step::Yield => vec![Action::Pause { node, step }, Action::Order { node, order, step }, survey],
+            Step::Ask(..) if is_replica => vec![Action::Promote { node, order }, survey],
+            _ => vec![Action::Order { node, order, step }, survey],
+        })
+    }
+
+    fn next_record(&self, round: &Round, plan: &Plan, nodes: &[Node<'_>]) -> Option<Record> {
+        let (epoch, voters) = (round.epoch(), round.voters());
+        let base = round.base().filter(|base| base.settings.is_on() || plan.purpose == Purpose::Reappoint);
         let master = nodes.iter().find(|node| node.key == plan.node)?;
         let addr_of =
-            |node: &Node<'_>| (node.addr.announced(scene.announces_hostnames).to_owned(), node.addr.port);
+            |node: &Node<'_>| (node.addr.announced(self.announces_hostnames).to_owned(), node.addr.port);
         let is_amendment = plan.purpose.is_amendment();
-        let keeps_seats = base.is_some_and(|base| is_amendment || base.is_majority(&self.voters));
+        let keeps_seats = base.is_some_and(|base| is_amendment || base.is_majority(voters));
         let new_seats = || {
-            let of_site = base.and_then(|base| scene.seats_for_takeover(base, &self.voters));
-            of_site.unwrap_or_else(|| self.voters.clone())
+            let of_site = base.and_then(|base| self.seats_for_takeover(base, voters));
+            of_site.unwrap_or_else(|| voters.clone())
         };
         let outline = Outline {
-            epoch: self.epoch,
+            epoch,
             is_amendment,
             master: Holder { copy: plan.copy, addr: Some(addr_of(master)) },
             set: &plan.set,
             settings: plan.settings,
-            ack_timeout_ms: scene.ack_timeout_ms(),
+            ack_timeout_ms: self.ack_timeout_ms(),
             seats: if keeps_seats { plan.seats.clone() } else { Some(new_seats()) },
         };
         let record =
@@ -227,30 +224,25 @@ impl Change {
         let unmoved = match base {
             // A possible loss is a failover of its own in the history, also if the address stays.
             _ if matches!(plan.purpose, Purpose::Replace(cause) if cause.begins_set_anew()) => None,
-            Some(base) if scene.misnames(base, plan.node) => None,
+            Some(base) if self.misnames(base, plan.node) => None,
             Some(base) => base.master.is_at(master.addr).then_some(base.config_epoch),
-            None => (plan.node == scene.named).then_some(scene.config_epoch),
+            None => (plan.node == self.named).then_some(self.config_epoch),
         };
-        let is_current = |known: &u64| (scene.highest_named..self.epoch).contains(known);
-        Some(Record { config_epoch: unmoved.filter(is_current).unwrap_or(self.epoch), ..record })
+        let is_current = |known: &u64| (self.highest_named..epoch).contains(known);
+        Some(Record { config_epoch: unmoved.filter(is_current).unwrap_or(epoch), ..record })
     }
 
-    /// The node's state after the order of this step; `None` while the answer is pending.
-    fn outcome<'a>(
-        &self,
-        scene: &Scene<'a>,
-        (key, copy): (LinkKey, CopyId),
-    ) -> Result<Option<&'a Seen>, String> {
-        let link = scene.link(key).filter(|link| scene.answers(link)).ok_or("the node is out of reach")?;
-        if link.pending.contains(&Pending::Survey(self.step.number)) {
+    /// The node's state after the order of the round's present step; `None` while the answer is pending.
+    fn outcome(&self, round: &Round, node: LinkKey) -> Result<Option<&'a Seen>, String> {
+        let link = self.link(node).filter(|link| self.answers(link)).ok_or("the node is out of reach")?;
+        let poll = round.poll();
+        if link.pending.contains(&Pending::Survey(poll.step)) {
             return Ok(None);
         }
-        let is_answer = link.surveyed == self.step.number && self.step.refusals == 0;
+        let is_answer = link.surveyed == poll.step && poll.refusals == 0;
         match &link.seen {
             Some(seen)
-                if is_answer
-                    && seen.is_master
-                    && (seen.status.copy, seen.status.promised) == (copy, self.epoch) =>
+                if is_answer && seen.is_master && round.is_obeyed(seen.status.copy, seen.status.promised) =>
             {
                 Ok(Some(seen))
             }

@@ -2,6 +2,7 @@
 //!
 //! A [`Leader`] reads a [`Scene`], which has the time and all that the nodes and the other Sentinels have said, and
 //! answers with [`Action`]s. It takes one step at a time, so that each step sees what the actions before have changed.
+//! From its candidacy on, it runs a [`Round`](redoubt_insync::round::Round).
 //!
 //! | file | subject |
 //! |---|---|
@@ -29,11 +30,12 @@ mod voter;
 pub use plan::Plan;
 use redoubt_insync::lead::{self as shared, Blockage};
 use redoubt_insync::plan::Stopwatch;
+use redoubt_insync::round::Phase;
 use redoubt_insync::{CopyId, Order};
 pub use scene::{Scene, Voter, Watched};
 pub use voter::Verb;
 
-use self::stand::{Change, Phase};
+use self::stand::Change;
 use super::Record;
 use crate::core::Level;
 use crate::core::link::LinkKey;
@@ -161,12 +163,10 @@ impl Leader {
     pub fn check(&self, promised: u64) {
         debug_assert!(self.epoch() <= promised, "no vote is given below the epoch of our record (rule 2)");
         debug_assert!(self.record.is_none() || self.is_concerned, "a record is always looked after");
-        let Some(change) = &self.change else { return };
-        debug_assert!(change.epoch <= promised, "a candidate has promised its own epoch (rule 2)");
-        debug_assert_eq!(change.epoch > 0, change.phase >= Phase::Vote, "votes are sought in an epoch");
-        debug_assert_eq!(change.draft.is_some(), change.phase > Phase::Read, "orders follow from a plan");
+        let Some(round) = self.change.as_ref().and_then(Change::round) else { return };
+        debug_assert!(round.epoch() <= promised, "a candidate has promised its own epoch (rule 2)");
         debug_assert!(
-            change.phase < Phase::Write || self.epoch() >= change.epoch,
+            round.phase() < Phase::Write || self.epoch() >= round.epoch(),
             "a leader holds the record that it asks the others to write (rule 5)"
         );
     }
@@ -178,7 +178,7 @@ impl Leader {
 
     /// The link to the master whose writes we have paused, if there is one.
     pub fn paused_link(&self) -> Option<LinkKey> {
-        Some(self.change.as_ref()?.draft.as_ref()?.plan.yielder?.0)
+        Some(self.change.as_ref()?.plan.as_ref()?.yielder?.0)
     }
 
     /// The cause of the failover that we are carrying out.
@@ -198,7 +198,7 @@ impl Leader {
 
     /// The epoch in which we are a candidate or the leader, or 0.
     pub fn leads(&self) -> u64 {
-        self.change.as_ref().map_or(0, |change| change.epoch)
+        self.change.as_ref().map_or(0, Change::epoch)
     }
 
     /// The cause of the failover to this config epoch, if we led it.

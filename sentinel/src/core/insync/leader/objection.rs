@@ -14,10 +14,11 @@
 
 use redoubt_insync::lead::Stepped;
 use redoubt_insync::record::Holder;
+use redoubt_insync::round::Poll;
 use redoubt_insync::{Set, Wish};
 
 use super::scene::Node;
-use super::stand::Phase;
+use super::stand::Stage;
 use super::{Action, Leader, Scene, Verb};
 use crate::core::insync::record::Located;
 use crate::core::mistakes::Mistake;
@@ -105,10 +106,10 @@ impl Leader {
     }
 
     pub(super) fn begin_consulting(&mut self, scene: &Scene<'_>, set: Set) {
+        let step = self.next_step();
         if let Some(change) = &mut self.change {
-            change.consulted_on = Some(set);
+            (change.stage, change.consulted_on) = (Stage::Consult(Poll::new(step, scene.now)), Some(set));
         }
-        let step = self.begin_phase(scene, Phase::Consult);
         let own = if self.consent_to_drop(scene) { scene.own_seat() } else { None };
         self.count_answer(step, own);
     }
@@ -117,14 +118,13 @@ impl Leader {
     pub(super) fn consult_step(&mut self, scene: &Scene<'_>, due: &mut Due) -> Stepped {
         let Some(change) = &self.change else { return Ok(false) };
         let purpose = change.purpose;
-        if self.check_voters(scene, purpose, &change.step.agreed).is_err() {
+        if self.check_voters(scene, purpose, &change.poll().agreed).is_err() {
             return self.ask_voters(scene, Verb::Consult, due);
         }
         if self.is_other_at_work(scene) {
             self.end_change();
             return Ok(true);
         }
-        self.stand_for(scene, purpose);
-        Ok(true)
+        self.stand_for(scene, purpose)
     }
 }

@@ -107,7 +107,7 @@ impl Leader {
         let Some(master) = nodes.iter().filter(serves).find(|node| node.copy() == base.master.copy) else {
             return self.plan_vacancy(scene, base, nodes);
         };
-        if master.seen.status.epoch != base.epoch {
+        if !base.may_amend(master.seen.status.epoch) {
             return Ok(Some(Plan {
                 set: base.set(),
                 ..Plan::new(Purpose::Reappoint, master, base.settings)

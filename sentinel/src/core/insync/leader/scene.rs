@@ -1,13 +1,13 @@
 //! The input of a [`Leader`](super::Leader): what a Sentinel knows of one master at one moment.
 
 use redoubt_insync::record::{Holder, ack_timeout_ms};
-use redoubt_insync::{CopyId, Site};
+use redoubt_insync::{CopyId, Site, round};
 
 use crate::core::config::MasterConfig;
 use crate::core::insync::record::Located;
 use crate::core::insync::{Record, Report, Seat, Seen};
 use crate::core::link::{Link, LinkKey};
-use crate::core::mistakes::Planted;
+use crate::core::mistakes::{Mistake, Planted};
 use crate::core::model::Addr;
 use crate::core::timers::Ms;
 
@@ -146,6 +146,16 @@ impl<'a> Scene<'a> {
 
     pub fn own_seat(&self) -> Option<Seat> {
         Some(Seat { run_id: self.id.0.clone(), id: self.id.1? })
+    }
+
+    /// This Sentinel as a voter that holds `record`.
+    pub fn as_voter<'r>(&self, record: &'r Option<Record>) -> round::Voter<'r, Record> {
+        let mistake = self.planted.is(Mistake::TellsBeforeWrite).then_some(round::Mistake::TellsBeforeWrite);
+        round::Voter {
+            promised: self.promised,
+            record: record.as_ref(),
+            planted: round::Planted::new(mistake),
+        }
     }
 
     /// The in-sync timeout T, derived from our down-after.

@@ -9,6 +9,7 @@
 use std::collections::BTreeSet;
 
 use redoubt_insync::Site;
+use redoubt_insync::round::Quorum;
 
 use super::Scene;
 use crate::core::insync::{Record, Report, Seat};
@@ -38,10 +39,15 @@ impl Scene<'_> {
         (quorum > 1 && known >= 2 * quorum - 1) || self.has_listened
     }
 
+    /// A majority, unless a planted mistake lets `seats` pass without one.
+    pub fn usual_quorum(&self, seats: &BTreeSet<Seat>) -> Quorum {
+        let by_hearsay = self.planted.is(Mistake::CountsByHearsay) && 2 * seats.len() > self.peers.len() + 1;
+        if by_hearsay { Quorum::Waived } else { Quorum::Majority }
+    }
+
     /// Checks that the Sentinels with the given seats are enough to change `record`.
     pub fn check_majority(&self, record: &Record, seats: &BTreeSet<Seat>) -> Result<(), String> {
-        let by_hearsay = self.planted.is(Mistake::CountsByHearsay) && 2 * seats.len() > self.peers.len() + 1;
-        if record.is_majority(seats) || by_hearsay {
+        if record.is_majority(seats) || self.usual_quorum(seats) == Quorum::Waived {
             return Ok(());
         }
         let all = &record.seats | &record.former_seats;

@@ -9,9 +9,9 @@ use rand::{Rng, RngExt};
 use redoubt_insync::Set;
 use redoubt_insync::lead::{DueChange, STEP_MS, STRAGGLERS_MS, Stepped, next_epoch, pause_ms};
 use redoubt_insync::record::{HIGHEST_EPOCH, has_leapt};
+use redoubt_insync::round::{Phase, Poll, Quorum, Round};
 
-use super::lead::Draft;
-use super::{Action, Leader, Purpose, Scene, Verb};
+use super::{Action, Leader, Plan, Purpose, Scene, Verb};
 use crate::core::Level;
 use crate::core::insync::record::Located;
 use crate::core::insync::{Record, Seat};
@@ -23,57 +23,59 @@ const ORDER_MS: Ms = 5000;
 /// The time after which an obstacle to a change is logged.
 const LASTING_MS: Ms = 1000;
 
-/// The steps of a change, as the documentation of the `insync` module lists them.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Phase {
-    Look,
-    Consult,
-    Vote,
-    Read,
-    Yield,
-    Ask,
-    Write,
-    Tell,
+/// How far a change has come. The documentation of the `insync` module lists the steps.
+#[derive(Debug)]
+pub(super) enum Stage {
+    Look(Poll),
+    Consult(Poll),
+    Round(Box<Round>),
 }
 
 /// Our attempt to change the in-sync record.
 #[derive(Debug)]
 pub(super) struct Change {
     pub purpose: Purpose,
-    /// The epoch of our candidacy; 0 before we are a candidate.
-    pub epoch: u64,
-    pub phase: Phase,
-    pub step: Step,
-    /// The newest record when we were elected, and the Sentinels that elected us.
-    pub base: Option<Record>,
-    pub voters: BTreeSet<Seat>,
-    pub draft: Option<Draft>,
+    pub stage: Stage,
+    /// The plan that we have proposed as the leader.
+    pub plan: Option<Plan>,
+    /// The time at which a master that hands over is next asked for its replicas' offsets.
+    pub survey_at: Ms,
     /// The set without some replica on which we consult the others. From the election on, a majority has consented to it.
     pub consulted_on: Option<Set>,
     /// The reason why the next step gives the change up. The actions of the step that has failed still need it.
     failure: Option<String>,
 }
 
-/// The requests and answers of one phase.
-#[derive(Debug, Default)]
-pub(super) struct Step {
-    /// The step's number, which comes back with each answer.
-    pub number: u64,
-    pub since: Ms,
-    /// The Sentinels that were asked, and those that have agreed.
-    asked: BTreeSet<String>,
-    pub agreed: BTreeSet<Seat>,
-    /// How many Sentinels or nodes have refused.
-    pub refusals: usize,
-}
-
 impl Change {
+    pub fn round(&self) -> Option<&Round> {
+        if let Stage::Round(round) = &self.stage { Some(round) } else { None }
+    }
+
+    pub fn poll(&self) -> &Poll {
+        match &self.stage {
+            Stage::Look(poll) | Stage::Consult(poll) => poll,
+            Stage::Round(round) => round.poll(),
+        }
+    }
+
+    fn poll_mut(&mut self) -> &mut Poll {
+        match &mut self.stage {
+            Stage::Look(poll) | Stage::Consult(poll) => poll,
+            Stage::Round(round) => round.poll_mut(),
+        }
+    }
+
+    /// The epoch of our candidacy; 0 before we are a candidate.
+    pub fn epoch(&self) -> u64 {
+        self.round().map_or(0, Round::epoch)
+    }
+
     pub fn is_elected(&self) -> bool {
-        self.phase > Phase::Vote
+        self.round().is_some_and(|round| round.phase() > Phase::Vote)
     }
 
     pub fn is_failover(&self) -> bool {
-        self.epoch > 0 && matches!(self.purpose, Purpose::Replace(_))
+        self.round().is_some() && matches!(self.purpose, Purpose::Replace(_))
     }
 }
 
@@ -99,22 +101,26 @@ impl Leader {
 
     fn change_step(&mut self, scene: &Scene<'_>, due: &mut Due) -> Stepped {
         let Some(change) = &self.change else { return Ok(self.await_turn(scene, due)) };
-        if (Phase::Vote..Phase::Tell).contains(&change.phase) && scene.promised > change.epoch {
+        if change.round().is_some_and(|round| round.is_outrun(scene.as_voter(&self.record))) {
             return Err("another Sentinel stands in a later epoch".into());
         }
-        let (phase, until) =
-            (change.phase, change.step.since + (STEP_MS << self.failures().min(3)) + scene.disk_patience_ms);
-        let went_on = match phase {
-            Phase::Look | Phase::Read => self.read_step(scene, due),
-            Phase::Consult => self.consult_step(scene, due),
-            Phase::Vote => self.vote_step(scene, due),
-            _ => self.lead_step(scene, due),
-        }?;
+        let until = change.poll().since + (STEP_MS << self.failures().min(3)) + scene.disk_patience_ms;
+        let (name, went_on) = match &change.stage {
+            Stage::Look(_) => ("Look", self.read_step(scene, due)?),
+            Stage::Consult(_) => ("Consult", self.consult_step(scene, due)?),
+            Stage::Round(round) => match round.phase() {
+                Phase::Vote => ("Vote", self.vote_step(scene, due)?),
+                Phase::Read => ("Read", self.read_step(scene, due)?),
+                Phase::Yield => ("Yield", self.yield_step(scene, due)?),
+                Phase::Ask => ("Ask", self.ask_step(scene)?),
+                Phase::Write => ("Write", self.write_step(scene, due)?),
+                Phase::Tell => ("Tell", self.tell_step(scene)?),
+            },
+        };
         if !went_on && due.passed(scene.now, until) {
-            Err(format!("no answer in time (step {phase:?})"))
-        } else {
-            Ok(went_on)
+            return Err(format!("no answer in time (step {name})"));
         }
+        Ok(went_on)
     }
 
     /// The change that is due according to the latest reports, if the reachable Sentinels could make it.
@@ -127,32 +133,48 @@ impl Leader {
         .transpose()
     }
 
+    /// Checks that the Sentinels with these seats could elect a leader for `purpose`.
     pub(super) fn check_voters(
         &self,
         scene: &Scene<'_>,
         purpose: Purpose,
         seats: &BTreeSet<Seat>,
     ) -> Result<(), String> {
-        let record = self.record.as_ref();
-        let Some(record) = record.filter(|record| record.settings.is_on() || purpose == Purpose::Reappoint)
-        else {
+        if let Some(record) = self.record_for(purpose)
+            && purpose != Purpose::Replace(Cause::AcceptLoss)
+        {
+            scene.check_majority(record, seats)?;
+        }
+        self.quorum(scene, purpose, seats).map(drop)
+    }
+
+    /// The record whose seats vote on a change for `purpose`, if there is one.
+    fn record_for(&self, purpose: Purpose) -> Option<&Record> {
+        if purpose == Purpose::Reappoint { self.record.as_ref() } else { self.in_force() }
+    }
+
+    /// Checks what Sentinels require of `seats` beside a majority or in its place, and says which of the two it is.
+    fn quorum(&self, scene: &Scene<'_>, purpose: Purpose, seats: &BTreeSet<Seat>) -> Result<Quorum, String> {
+        let Some(record) = self.record_for(purpose) else {
             if purpose == Purpose::Start {
                 scene.check_founders(seats.len())?;
             }
-            return scene.check_everybody(seats);
+            scene.check_everybody(seats)?;
+            return Ok(Quorum::Waived);
         };
-        match (scene.check_majority(record, seats), purpose) {
-            (Err(_), Purpose::Replace(Cause::AcceptLoss)) => scene.check_survivors(record, seats),
-            (Ok(()), Purpose::Replace(Cause::Down)) if seats.len() < scene.cfg.quorum as usize => {
-                Err("fewer Sentinels than the quorum are in reach".into())
-            }
-            (outcome, _) => outcome,
+        if purpose == Purpose::Replace(Cause::AcceptLoss) && scene.check_majority(record, seats).is_err() {
+            scene.check_survivors(record, seats)?;
+            return Ok(Quorum::Waived);
         }
+        if purpose == Purpose::Replace(Cause::Down) && seats.len() < scene.cfg.quorum as usize {
+            return Err("fewer Sentinels than the quorum are in reach".into());
+        }
+        Ok(scene.usual_quorum(seats))
     }
 
     /// Surveys the nodes: before the election to see whether it is still needed, and after it to make the final plan.
     fn read_step(&mut self, scene: &Scene<'_>, due: &mut Due) -> Stepped {
-        let Some(number) = self.change.as_ref().map(|change| change.step.number) else {
+        let Some(number) = self.change.as_ref().map(|change| change.poll().step) else {
             return Ok(false);
         };
         let open =
@@ -164,9 +186,9 @@ impl Leader {
             self.end_change();
             return Ok(true);
         }
-        let base = if change.is_elected() { &change.base } else { &self.record };
+        let base = change.round().map_or(self.record.as_ref(), Round::base);
         let nodes = scene.nodes(Some(number));
-        let plan = match self.plan(scene, base.as_ref(), &nodes) {
+        let plan = match self.plan(scene, base, &nodes) {
             Ok(Some(plan)) => plan,
             _ if is_open && self.purpose_due(scene).is_ok_and(|purpose| purpose.is_some()) => {
                 return Ok(false);
@@ -174,14 +196,13 @@ impl Leader {
             other => return Err(other.err().unwrap_or_else(|| "it is no longer needed".into())),
         };
         let has_consent = change.consulted_on.as_ref().is_some_and(|set| set.0.is_subset(&plan.set.0));
-        let needs_consent = plan.drops_replica_of(base.as_ref()) && !has_consent;
+        let needs_consent = plan.drops_replica_of(base) && !has_consent;
         if !change.is_elected() {
             if needs_consent {
                 self.begin_consulting(scene, plan.set);
-            } else {
-                self.stand_for(scene, plan.purpose);
+                return Ok(true);
             }
-            return Ok(true);
+            return self.stand_for(scene, plan.purpose);
         }
         if needs_consent {
             return Err("the master wants to drop a replica now, which needs the others' consent".into());
@@ -198,11 +219,11 @@ impl Leader {
             }
             _ if !is_open => 0,
             (Purpose::Start | Purpose::Replace(Cause::AcceptLoss | Cause::PowerCut), _) => STEP_MS / 2,
-            _ if scene.view(base.as_ref(), &nodes).rests_on_disks() => STEP_MS / 2,
+            _ if scene.view(base, &nodes).rests_on_disks() => STEP_MS / 2,
             (_, Some(base)) if base.holders().all(|holder| has_answered(holder.copy)) => 0,
             _ => FRESH_INFO_MS,
         };
-        if !due.passed(scene.now, change.step.since + wait_ms) {
+        if !due.passed(scene.now, change.poll().since + wait_ms) {
             return Ok(false);
         }
         self.lead(scene, plan)
@@ -210,20 +231,18 @@ impl Leader {
 
     fn vote_step(&mut self, scene: &Scene<'_>, due: &mut Due) -> Stepped {
         let Some(change) = &self.change else { return Ok(false) };
-        // Our record is by now the newest among the voters, since each vote carried the voter's record.
+        let votes = &change.poll().agreed;
         let lacks_leap = self.in_force().is_some_and(|record| {
-            self.has_sites()
-                && !record.is_majority(&change.step.agreed)
-                && !has_leapt(record.epoch, change.epoch)
+            self.has_sites() && !record.is_majority(votes) && !has_leapt(record.epoch, change.epoch())
         });
-        if lacks_leap || self.check_voters(scene, change.purpose, &change.step.agreed).is_err() {
-            return self.ask_voters(scene, Verb::Vote, due);
+        if !lacks_leap
+            && let Ok(quorum) = self.quorum(scene, change.purpose, votes)
+            && let Some(Change { stage: Stage::Round(round), .. }) = &mut self.change
+            && round.elect(self.record.as_ref(), quorum)
+        {
+            return self.begin_phase(scene);
         }
-        if let Some(change) = &mut self.change {
-            (change.base, change.voters) = (self.record.clone(), std::mem::take(&mut change.step.agreed));
-        }
-        self.begin_phase(scene, Phase::Read);
-        Ok(true)
+        self.ask_voters(scene, Verb::Vote, due)
     }
 
     /// Begins to look at the nodes if a change is due and our turn has come.
@@ -255,37 +274,19 @@ impl Leader {
         if !due.passed(now, waiting.from + if self.order.is_some() { 0 } else { scene.turn_delay_ms }) {
             return false;
         }
-        let (step, voters, base, draft, consulted_on, failure) = Default::default();
-        self.change = Some(Change {
-            purpose,
-            epoch: 0,
-            phase: Phase::Look,
-            step,
-            base,
-            voters,
-            draft,
-            consulted_on,
-            failure,
-        });
-        self.begin_phase(scene, Phase::Look);
+        let stage = Stage::Look(Poll::new(self.next_step(), now));
+        self.change =
+            Some(Change { purpose, stage, plan: None, survey_at: 0, consulted_on: None, failure: None });
         true
     }
 
-    /// Begins a phase, and returns the number of its step.
-    pub(super) fn begin_phase(&mut self, scene: &Scene<'_>, phase: Phase) -> u64 {
+    /// A new number for a step.
+    pub(super) fn next_step(&mut self) -> u64 {
         self.steps += 1;
-        if let Some(change) = &mut self.change {
-            (change.phase, change.step) =
-                (phase, Step { number: self.steps, since: scene.now, ..Step::default() });
-        }
-        if matches!(phase, Phase::Vote | Phase::Write) {
-            // Our own vote or record counts like any other once it is on disk. The other Sentinels write meanwhile.
-            self.actions.push(Action::Save { step: self.steps });
-        }
         self.steps
     }
 
-    pub(super) fn stand_for(&mut self, scene: &Scene<'_>, purpose: Purpose) {
+    pub(super) fn stand_for(&mut self, scene: &Scene<'_>, purpose: Purpose) -> Stepped {
         let of_nodes = scene.watched.iter().filter_map(|node| {
             let promised = node.link.seen.as_ref()?.status.promised;
             (scene.answers(node.link) || !self.is_of_takeover(promised)).then_some(promised)
@@ -305,12 +306,13 @@ impl Leader {
         let epoch = next_epoch(known, goes_alone, stands_by);
         self.actions.extend([Action::Promise(epoch), Action::Stood]);
         if let Some(change) = &mut self.change {
-            (change.epoch, change.purpose) = (epoch, purpose);
+            let round = Round::new(epoch, scene.as_voter(&self.record).planted);
+            (change.stage, change.purpose) = (Stage::Round(Box::new(round)), purpose);
         }
         if let Purpose::Replace(_) = purpose {
             self.warn("+try-failover");
         }
-        self.begin_phase(scene, Phase::Vote);
+        self.begin_phase(scene)
     }
 
     /// Sends the step's request to the Sentinels that have not had it. Fails when it is not worth waiting for more answers.
@@ -319,38 +321,37 @@ impl Leader {
         let asks_all = self.cause() == Some(Cause::AcceptLoss);
         let voters =
             Vec::from_iter(scene.peers.iter().filter(|peer| asks_all || !self.leaves_out(peer.run_id)));
-        let Some(Change { step, .. }) = &mut self.change else { return Ok(false) };
+        let Some(poll) = self.change.as_mut().map(Change::poll_mut) else { return Ok(false) };
         for peer in voters {
-            if peer.can_be_asked && step.asked.insert(peer.run_id.clone()) {
-                self.actions.push(Action::Request { peer: peer.run_id.clone(), verb, step: step.number });
+            if peer.can_be_asked && poll.asked.insert(peer.run_id.clone()) {
+                self.actions.push(Action::Request { peer: peer.run_id.clone(), verb, step: poll.step });
             }
         }
-        let is_complete = step.agreed.len() + step.refusals > step.asked.len();
-        if is_complete || (step.refusals > 0 && due.passed(scene.now, step.since + timeout)) {
-            return Err(format!("only {} Sentinels have agreed", step.agreed.len()));
+        let is_complete = poll.agreed.len() + poll.refusals > poll.asked.len();
+        if is_complete || (poll.refusals > 0 && due.passed(scene.now, poll.since + timeout)) {
+            return Err(format!("only {} Sentinels have agreed", poll.agreed.len()));
         }
         Ok(false)
     }
 
     /// Counts an answer in a step: agreement by the Sentinel with this seat, or a refusal if `seat` is `None`.
-    pub fn count_answer(&mut self, number: u64, seat: Option<Seat>) {
-        if let Some(change) = self.change.as_mut().filter(|change| change.step.number == number) {
-            change.step.refusals += usize::from(seat.is_none());
-            change.step.agreed.extend(seat);
+    pub fn count_answer(&mut self, step: u64, seat: Option<Seat>) {
+        if let Some(change) = &mut self.change {
+            change.poll_mut().count(step, seat);
         }
     }
 
     /// Ends our change of the record, whatever its outcome, and releases the voters.
     pub fn end_change(&mut self) {
         self.actions.extend(self.paused_link().map(Action::Unpause));
-        if self.change.take().is_some_and(|change| change.epoch > 0) {
+        if self.change.take().is_some_and(|change| change.round().is_some()) {
             self.actions.push(Action::ReportToAll);
         }
     }
 
     fn give_up_change(&mut self, scene: &Scene<'_>, why: &str, rng: &mut impl Rng) {
         let Some(change) = &self.change else { return };
-        let (epoch, is_failover, is_elected) = (change.epoch, change.is_failover(), change.is_elected());
+        let (epoch, is_failover, is_elected) = (change.epoch(), change.is_failover(), change.is_elected());
         if epoch > 0 {
             let text =
                 format!("Gave up changing the in-sync set of {} in epoch {epoch}: {why}", scene.cfg.name);
@@ -378,8 +379,8 @@ impl Leader {
     /// Records which node disobeyed in a failed attempt, and whether the master was paused in vain. Both facts must
     /// outlive small changes between two attempts at a failover.
     fn learn_from_failure(&mut self, now: Ms, rng: &mut impl Rng) {
-        let Some(Change { phase, draft: Some(Draft { plan, .. }), .. }) = &self.change else { return };
-        if *phase == Phase::Ask {
+        let Some(Change { stage: Stage::Round(round), plan: Some(plan), .. }) = &self.change else { return };
+        if round.phase() == Phase::Ask {
             self.disobedient.retain(|copy| {
                 *copy != plan.copy && self.record.as_ref().is_some_and(|record| record.has(*copy))
             });

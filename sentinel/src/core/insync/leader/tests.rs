@@ -174,7 +174,7 @@ fn a_voter_leaves_its_leader_undisturbed_until_that_has_finished() {
     assert!(!leader.grants(&stage.scene(1), Verb::Vote, report("y/2", 8)), "no vote is given twice");
     assert!(!leader.grants(&stage.scene(1), Verb::Vote, report("z/3", 9)));
     assert_eq!(stage.run(&mut leader, 1), []);
-    leader.hear(&Report { leads: 0, ..report("y/2", 8) }, false);
+    leader.hear(&Report { leads: 0, ..report("y/2", 8) }, 8, false);
     assert!(leader.grants(&stage.scene(2), Verb::Vote, report("z/3", 9)));
 }
 

@@ -1,7 +1,8 @@
 //! A Sentinel's answers to the requests of other leaders (rule 2).
 //!
-//! Every report spreads the newest record, also to a Sentinel that has promised a higher epoch. That is safe: a record descends from
-//! all that reached a majority before its epoch, whoever holds it. The promise only forbids confirming it to its leader.
+//! The [`Voter`] decides what is safe. A Sentinel also refuses its vote while it or another is at work.
+
+use redoubt_insync::round::Voter;
 
 use super::stand::Change;
 use super::{Action, Leader, Scene};
@@ -36,10 +37,12 @@ impl Verb {
 }
 
 impl Leader {
-    /// Takes in another Sentinel's report, with its record unless a planted mistake `ignores_record`.
-    pub fn hear(&mut self, report: &Report, ignores_record: bool) {
+    /// Takes in another Sentinel's report, with its record unless a planted mistake `ignores_record`. We have `promised`
+    /// that epoch.
+    pub fn hear(&mut self, report: &Report, promised: u64, ignores_record: bool) {
+        let own = Voter { promised, record: self.record.as_ref(), planted: Default::default() };
         if let Some(record) = &report.record
-            && record.epoch > self.epoch()
+            && own.adopts(record)
             && !ignores_record
         {
             self.keep_record(record.clone());
@@ -57,7 +60,7 @@ impl Leader {
 
     /// Decides on a request whose report we have heard. A vote or a confirmation may leave only when it is on disk.
     pub fn grants(&mut self, scene: &Scene<'_>, verb: Verb, report: Report) -> bool {
-        let epoch = report.leads;
+        let (epoch, own) = (report.leads, scene.as_voter(&self.record));
         let grants = match verb {
             Verb::Consult => return self.consent_to_drop(scene),
             Verb::Vote => {
@@ -66,11 +69,11 @@ impl Leader {
                 let is_busy = scene.has_failover
                     || self.change.as_ref().is_some_and(Change::is_elected)
                     || self.leader_at_work(scene).is_some_and(is_rival_at_work);
-                // No vote is given twice, not even to the same candidate: it may have forgotten what it did with the
-                // first vote.
-                epoch > scene.promised && !is_busy
+                own.votes_in(epoch) && !is_busy
             }
-            Verb::Write => epoch == scene.promised && epoch == self.epoch() && self.record == report.record,
+            Verb::Write => {
+                report.record.as_ref().is_some_and(|record| record.epoch == epoch && own.confirms(record))
+            }
             Verb::Hear => false,
         };
         if grants {
@@ -95,7 +98,7 @@ impl Leader {
 
     /// Stores an in-sync record that is newer than ours.
     pub(super) fn keep_record(&mut self, record: Record) {
-        debug_assert!(record.epoch > self.epoch(), "a record is only replaced by a newer one (rule 2)");
+        assert!(record.epoch > self.epoch(), "a record is only replaced by a newer one (rule 2)");
         if self.record.as_ref().is_some_and(|old| old.master.copy != record.master.copy) {
             (self.order, self.disobedient, self.yields) = Default::default();
         }
