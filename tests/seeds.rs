@@ -46,12 +46,6 @@ fn sound(scenario: Scenario, part: u64, runs: Runs, failovers_per_run: u64) -> S
     sum
 }
 
-/// Replays one seed.
-fn breaks_no_rule(scenario: Scenario, seed: u64) {
-    let outcome = run(Plan::draw(seed, scenario), scenario, Trace::default());
-    assert!(outcome.violation.is_none(), "{seed}: {:?}", outcome.violation);
-}
-
 fn storms(part: u64) {
     let sum = sound(Scenario::Storm, part, STORMS, 8);
     assert_eq!(sum.by_original, 0, "there is no other Sentinel in these");
@@ -103,36 +97,6 @@ fn an_in_sync_set_goes_on_serving_whatever_else_is_sick() {
 #[test]
 fn wrong_verdicts_on_hosts_cost_neither_a_write_nor_the_service() {
     sound(Scenario::SilentHosts, 0, SICK, 1);
-}
-
-#[test]
-fn a_replica_that_was_stopped_may_obey_an_order_from_before_it_showed_its_hold() {
-    breaks_no_rule(Scenario::Storm, 246);
-}
-
-#[test]
-fn a_read_that_waits_through_a_recovery_may_lack_the_writes_that_it_gives_up() {
-    breaks_no_rule(Scenario::SilentHosts, 392);
-}
-
-#[test]
-fn a_record_that_was_lost_with_its_only_file_does_not_keep_an_operator_from_accepting_a_loss() {
-    breaks_no_rule(Scenario::SilentHosts, 16598);
-}
-
-#[test]
-fn a_set_need_not_keep_a_replica_in_another_zone_that_always_lags() {
-    breaks_no_rule(Scenario::SilentHosts, 6345);
-}
-
-#[test]
-fn a_set_that_lists_a_rebooted_replica_twice_recovers_from_a_power_cut() {
-    breaks_no_rule(Scenario::SilentHosts, 3496);
-}
-
-#[test]
-fn a_lone_master_need_not_keep_the_beats_that_a_recovery_has_left_after_the_last_write() {
-    breaks_no_rule(Scenario::SilentHosts, 2122);
 }
 
 #[test]
@@ -195,6 +159,11 @@ fn a_sentinel_that_forgets_whom_it_vouched_for_is_found() {
 #[test]
 fn a_replica_that_copies_a_master_which_forgot_is_found() {
     assert_eq!(found(Flaw::Replica(ReplicaMistake::CopiesForgetful)), Rule::LastCopy);
+}
+
+#[test]
+fn a_replica_that_gives_its_hold_up_for_a_stale_order_is_found() {
+    assert_eq!(found_in(Scenario::Storm, 0, Flaw::Replica(ReplicaMistake::ObeysStaleOrder)), Rule::LastCopy);
 }
 
 #[test]
@@ -318,26 +287,4 @@ fn a_serving_site_that_depends_on_the_standby_is_found() {
         let rule = found_in(Scenario::Sites, 0, flaw);
         assert!(matches!(rule, Rule::Standby | Rule::Agreement), "{flaw:?}: {rule:?}");
     }
-}
-
-#[test]
-fn a_site_that_hears_only_the_epoch_of_a_takeover_does_not_outbid_it() {
-    breaks_no_rule(Scenario::Sites, 94);
-}
-
-#[test]
-fn a_power_cut_in_the_middle_of_a_switch_needs_no_person() {
-    for seed in [1080, 1096] {
-        breaks_no_rule(Scenario::Sites, seed);
-    }
-}
-
-#[test]
-fn a_former_masters_pop_that_a_recovery_keeps_may_lack_the_writes_that_it_gives_up() {
-    breaks_no_rule(Scenario::Sites, 8912);
-}
-
-#[test]
-fn a_master_that_stood_still_may_acknowledge_a_write_that_a_power_cut_has_taken_from_all_replicas() {
-    breaks_no_rule(Scenario::Sites, 12721);
 }

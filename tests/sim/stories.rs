@@ -12,6 +12,7 @@ use redoubt_simkit::seeds::short_or_long;
 pub fn settled(plan: Plan) -> World {
     let mut world = World::new(plan);
     world.history = Some(Vec::new());
+    (world.tracing, world.verbose) = (std::env::var_os("REDOUBT_SIM_TRACE").is_some(), true);
     world.start();
     world.run(25 * SECOND);
     assert_eq!(world.agreed(), Ok(()));
@@ -167,10 +168,10 @@ fn a_former_master_that_comes_back_takes_no_writes_behind_its_guard() {
 
 #[test]
 fn a_guarded_master_that_nobody_replaced_is_confirmed_and_goes_on() {
-    let mut world = settled(Plan { rejoin_guard: true, ..introduced(4, 3, 1) });
-    world.kill_node(0);
+    let mut world = settled(Plan { rejoin_guard: true, ..introduced(4, 3, 2) });
+    [1, 0].into_iter().for_each(|n| world.kill_node(n));
     world.run(300 * MS);
-    world.start_slowly(0, 0);
+    world.start_node(0);
     assert!(world.nodes[0].repl.feed.is_guarded());
     assert!(world.run_until(20 * SECOND, |w| !w.nodes[0].repl.feed.is_guarded()), "a majority stands by it");
     assert_eq!((world.servers[0].of, world.checks.failovers), (None, 0));

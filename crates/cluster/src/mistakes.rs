@@ -28,18 +28,6 @@ pub(super) enum Mistake {
     ImportStrayKeys,
     /// An open slot's marks stay with the two nodes that opened it, and do not pass to their successors.
     OpenSlotsStay,
-    /// A replica copies any node that answers at its master's address. The simulator's model of replication makes this
-    /// mistake.
-    #[cfg(test)]
-    CopyStranger,
-    /// A replica copies a master that has restarted with less data. The simulator's model of replication makes this
-    /// mistake.
-    #[cfg(test)]
-    CopyForgetful,
-    /// A master that was replaced copies its successor, although that has restarted empty. The simulator's model of
-    /// replication makes this mistake.
-    #[cfg(test)]
-    CopyEmptySuccessor,
     /// A node that is shutting down stands for election.
     StandsInShutdown,
     /// The source of a migration serves again when the handover's connection breaks.
@@ -114,9 +102,6 @@ pub(super) enum Mistake {
     OutlastsAtOnce,
     /// A node does not tell those which it has forgotten that their shard has gone on without them.
     IgnoresGivenUp,
-    /// In-sync rule 1: a node keeps its copy id although a sync has failed. The simulator's model makes this mistake.
-    #[cfg(test)]
-    ForgetsFailedSync,
     /// The target of a migration writes no snapshot. The simulator's model of its driver makes this mistake.
     #[cfg(test)]
     NoSnapshot,

@@ -90,7 +90,9 @@ impl World {
             return if self.nodes[n].is_loading() { loading() } else { self.slaveof(n, key, command) };
         }
         if is(command, 0, "config") && is(command, 1, "rewrite") {
-            self.nodes[n].config.master = self.servers[n].of.map(|of| self.node_address(of));
+            let node = &mut self.nodes[n];
+            node.config.master =
+                node.repl.link().map(|link| (link.config().host.clone(), link.config().port));
         } else if is(command, 0, "client") && is(command, 1, "kill") {
             return Value::Integer(self.kill_clients(n, key, is(command, 3, "pubsub")));
         } else if is(command, 0, "client") && is(command, 1, "pause") {

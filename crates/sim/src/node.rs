@@ -248,6 +248,7 @@ impl World {
                     if !is_set_aside {
                         self.check_drop(n, copy, &had, &by);
                     }
+                    self.check_members();
                 }
                 Output::Wake => _ = self.publish(n, &["PUBLISH", "__sentinel__:hello", WAKE].map(Vec::from)),
                 Output::Log(text) => self.trace(|w| format!("{}: {text}", w.node_name(n))),

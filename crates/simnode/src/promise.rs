@@ -301,6 +301,22 @@ mod tests {
     }
 
     #[test]
+    fn a_reply_that_has_waited_through_a_recovery_may_tell_of_the_history_before_it() {
+        for kind in [Kind::Read, Kind::Write, Kind::Pop] {
+            let (mut promise, first) = (Promise::default(), written(&Data::default()));
+            assert_eq!(answer(&mut promise, Kind::Write, &first, 1, Outcome::Sent), Ok(()));
+            let waiting = Reply::new(promise.request(0, kind), &written(&first), terms(1), true);
+            promise.begin_anew(Exception::PowerCut, terms(2), [0].into_iter(), &Data::default());
+            assert_eq!(
+                answer(&mut promise, Kind::Write, &written(&Data::default()), 2, Outcome::Sent),
+                Ok(())
+            );
+            assert_eq!(promise.check(&waiting), Ok(()));
+            assert!(answer(&mut promise, kind, &first, 1, Outcome::Sent).is_err(), "no later one may");
+        }
+    }
+
+    #[test]
     fn only_a_person_may_bring_back_a_pop_that_was_answered_as_lost() {
         for why in [Exception::PowerCut, Exception::AcceptedLoss] {
             let (mut promise, pop) = (Promise::default(), written(&Data::default()));

@@ -17,7 +17,6 @@ fn a_member_that_dropped_its_data_for_a_full_sync_is_not_promoted() {
         w.nodes[A].lacks_backlog = true;
         w.close_links(B);
         until(w, |w| w.nodes[B].data.is_empty());
-        w.nodes[B].fails_syncs = true;
         w.kill_node(A);
         nothing_is_acknowledged(w);
     });

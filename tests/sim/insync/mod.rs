@@ -104,7 +104,7 @@ fn heal(w: &mut World) {
         }
     }
     for n in 0..w.nodes.len() {
-        (w.nodes[n].sickness, w.nodes[n].fails_syncs, w.servers[n].refuses) = (None, false, false);
+        (w.nodes[n].sickness, w.servers[n].refuses) = (None, false);
         if w.servers[n].life == Life::Dead { w.start_node(n) } else { w.continue_node(n) }
     }
     let agrees = (0..600).any(|_| {

@@ -69,14 +69,14 @@ fn a_pop_whose_fate_nobody_tells_is_given_up() {
     });
 }
 
-/// Lets only the spare get A's last pops. The member takes over on a disk that syncs nothing, and A finds it. Returns the member.
+/// Lets only the spare get A's last pops. The member takes over on a disk whose sync takes for ever, and A finds it. Returns the member.
 fn replace_the_master_unsynced(w: &mut World) -> usize {
     let (member, spare) = member_and_spare(w);
     cut(w, w.host_of_node(A), &[0, 1, 2, w.host_of_node(member)]);
     w.run(SECOND);
     w.nodes[spare].save();
     w.kill_node(spare);
-    w.nodes[member].disk.is_stuck = true;
+    w.nodes[member].config.write = 1000 * SECOND;
     takes_over(w, member);
     w.partition(&[]);
     until(w, |w| w.servers[A].of == Some(member));
@@ -92,12 +92,13 @@ fn no_worker_hears_that_its_job_is_in_the_queue_while_a_power_cut_could_bring_th
         expect(w, w.nodes[A].pops_in_doubt() > 0);
         // No disk knows of the new master, so the spare's is the fullest.
         cut_all_power(w);
-        w.nodes[member].disk.is_stuck = false;
+        w.nodes[member].config.write = w.plan.write;
     });
     tell(plan, &[], |w| {
         let member = replace_the_master_unsynced(w);
-        w.nodes[member].disk.is_stuck = false;
+        w.nodes[member].save();
         until(w, |w| w.promise.lost_pops > 0);
         cut_all_power(w);
+        w.nodes[member].config.write = w.plan.write;
     });
 }

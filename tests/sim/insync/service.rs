@@ -133,19 +133,24 @@ fn a_successor_that_has_restarted_since_it_heard_the_lease_waits_for_the_longest
 #[test]
 fn a_firewall_that_rejects_the_sentinels_does_not_shorten_the_new_masters_wait() {
     let flaws = [(Flaw::Sentinel(SentinelMistake::TrustsRefusals), Rule::Fresh)];
-    tell(Plan { down_on_refused_ms: 20, ..pair() }, &flaws, |w| {
+    // With this seed, reads wait for no later heartbeat.
+    tell(Plan { seed: 4, down_on_refused_ms: 20, ..pair() }, &flaws, |w| {
         lengthen_lease(w);
         w.service.only_reads = vec![A];
         w.run(SECOND);
-        // Node A's next heartbeat would hold its reads back, so the firewall closes right after a heartbeat.
+        // The firewall closes right after a heartbeat, when most of the lease is left.
         let offset = w.nodes[B].offset();
         until(w, |w| w.nodes[B].offset() > offset);
         w.reject_sentinels(w.host_of_node(A));
         // Node A gets the acknowledgement, but does not hear that its replica leaves.
         w.run(5 * MS);
         cut_nodes(w, A, B);
-        takes_over(w, B);
-        w.run(SECOND);
+        until(w, |w| state(w, B) == State::Serving);
+        for _ in 0..100 {
+            w.execute(B, true);
+            w.run(5 * MS);
+            w.execute(A, false);
+        }
     });
 }
 

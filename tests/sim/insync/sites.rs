@@ -59,3 +59,43 @@ fn a_sentinel_at_either_site_says_how_many_sentinels_the_other_has_also_while_al
         all_count(w);
     });
 }
+
+#[test]
+fn a_power_cut_in_the_middle_of_a_switch_needs_no_person() {
+    // The record lists the newcomers, at first without their addresses. Later one of them takes over.
+    for (is_handing_over, after) in [(false, 0), (false, 100 * MS), (true, 30 * MS), (true, 150 * MS)] {
+        tell(on_two_sites(10 * MS), &[], |w| {
+            w.name_serving_site(1);
+            until(w, |w| w.members().len() == 4);
+            if is_handing_over {
+                w.run(2 * SECOND);
+                w.pursue_switch();
+            }
+            w.run(after);
+            (0..4).for_each(|n| w.cut_power(n));
+            (0..4).for_each(|n| w.start_node(n));
+            writes_go_on(w);
+            for _ in 0..3 {
+                w.run(3 * SECOND);
+                w.pursue_switch();
+            }
+        });
+    }
+}
+
+#[test]
+fn a_site_that_hears_only_the_epoch_of_a_takeover_does_not_outbid_it() {
+    tell(on_two_sites(10 * MS), &[], |w| {
+        w.cut_line();
+        let serves = w.force_takeover(1);
+        // One Sentinel of the new site reaches the old master, and publishes its epoch there. The old site then needs a failover.
+        let master = w.host_of_node(A);
+        w.partition(&[0, 1, 2, 3, master, w.host_of_node(B)]);
+        cut(w, 3, &[0, 1, 2, w.host_of_node(B)]);
+        w.run(3 * SECOND);
+        w.kill_node(A);
+        w.run(5 * SECOND);
+        heal(w);
+        expect(w, serves && w.members().iter().all(|n| w.site_of_node(*n) == 1));
+    });
+}

@@ -40,3 +40,12 @@ fn with_min_sync_zones_a_long_stall_stops_the_writes_and_the_far_replica_has_all
         expect(w, w.members() == [A, B]);
     });
 }
+
+#[test]
+fn a_far_replica_that_always_lags_gives_way_to_a_prompt_spare() {
+    tell(in_two_zones(1), &[], |w| {
+        w.nodes[B].lag = 400 * MS;
+        until(w, |w| w.members() == [A, C]);
+        writes_go_on(w);
+    });
+}

@@ -312,11 +312,15 @@ fn under_sentinels_a_master_that_served_beside_ours_is_not_copied_until_somebody
     for is_confirmed in [true, false] {
         let mut world = World::supervised(12, 3);
         world.start_foreign_master(is_confirmed);
+        // Like Sentinels' hellos, these writes show the replica that its master still runs.
+        for _ in 0..3 * HOLD_MS / 2000 {
+            world.write(0, 1, 9);
+            world.run_for(2000);
+        }
         let held = world.nodes[1].data.clone();
-        world.run_for(3 * HOLD_MS);
         world.replace_master();
         world.run_for(15_000);
-        assert!(world.holds_back(1) && world.nodes[1].data == held, "{is_confirmed}: {:?}", world.logs[1]);
+        assert!(world.holds_back(1) && world.nodes[1].data == held, "{is_confirmed}");
         assert!(world.logged(1, "another node, with an unrelated history"));
         assert!(!world.nodes[0].repl.feed.is_guarded(), "the stranger goes on serving its own clients");
         world.nodes[0].repl.feed.confirm("a test");

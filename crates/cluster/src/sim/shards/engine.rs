@@ -147,16 +147,19 @@ impl World {
     /// Ends a host's engine. One without an append-only file sometimes has the time to save.
     pub(in crate::sim) fn stop_engine(&mut self, host: usize, has_power: bool) {
         let is_spared = self.is_last_member(host) && !self.rng.random_bool(self.sets().reckless);
+        // A story has no luck.
+        let has_luck = self.plan.faults_ms > 0 && self.rng.random();
         self.report_disk(host);
         let node = &mut self.nodes[host];
-        if node.config.persistence == Persistence::Snapshots && (is_spared || self.rng.random_bool(0.2)) {
+        if node.config.persistence == Persistence::Snapshots
+            && (is_spared || has_luck && self.rng.random_bool(0.4))
+        {
             node.shut_down(self.now * MS);
         }
         node.kill(self.now * MS, has_power);
         self.carry_out_node(host);
         if !has_power {
-            // A story has no luck.
-            self.nodes[host].cut_power(self.plan.faults_ms > 0 && self.rng.random());
+            self.nodes[host].cut_power(has_luck);
             self.nodes.iter_mut().for_each(|node| node.lose_packets_of(host));
         }
     }

@@ -261,6 +261,9 @@ fn after_a_power_cut_in_a_migration_the_advice_names_the_standby_if_that_has_mor
     let mut world = World::in_service(0, with_files(2, 3, true).on_two_sites());
     world.migrate(0);
     world.run_until(world.now + 2000, |world| world.shards.has_handed_over);
+    // The disks have the migration, but not the writes after it.
+    world.hosts_at(0).into_iter().for_each(|host| world.nodes[host].save());
+    world.run_until(world.now + 20, |_| false);
     world.hosts_at(0).into_iter().for_each(|host| world.kill(host, false));
     world.hosts_at(0).into_iter().for_each(|host| world.start(host));
     world.wait_out(5000);

@@ -139,7 +139,8 @@ fn a_restarted_master_keeps_its_epoch_unless_its_shard_knows_a_higher_one() {
     let epoch = |world: &World| world.bus(0).map(|bus| bus.members[bus.me].config_epoch).unwrap();
     let (first, file) = (epoch(&world), world.hosts[0].file.clone());
     let restart = |world: &mut World| {
-        // The replica would take over if it saw its master go.
+        // The replica would take over if it saw its master go, or if it had heartbeats beyond the master's file.
+        world.nodes[0].change(world.now * redoubt_simkit::time::MS, |_| {});
         world.hosts[3].stopped_until = world.now + 20;
         world.kill(0, true);
         world.hosts[0].file.clone_from(&file);

@@ -564,3 +564,17 @@ fn a_master_that_has_lost_all_trace_of_its_set_serves_nothing_once_it_hears_of_i
     assert!(world.nodes[0].member().is_waiting());
     world.become_whole();
 }
+
+#[test]
+fn a_first_record_and_a_migration_do_not_wait_for_each_other() {
+    for delay in [0, 2, 5, 10, 20, 50, 100] {
+        let mut world = World::with_whole_sets(delay, plan(2, 1));
+        world.configure_set(1, 0);
+        assert!(world.run_until(world.now + 3000, |world| !world.nodes[1].member().is_on()));
+        world.configure_set(1, 1);
+        world.run_until(world.now + delay, |_| false);
+        world.migrate(0);
+        assert!(world.run_until(world.now + 5000, |world| world.nodes[1].member().is_serving()), "{delay}");
+        world.become_whole();
+    }
+}

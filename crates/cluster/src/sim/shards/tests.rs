@@ -122,11 +122,6 @@ fn faults_never_break_the_promise() {
     assert!(seeds.is_replay() || is_busy && total.cut_short < runs / 10, "{total:?}");
 }
 
-#[test]
-fn a_first_record_and_a_migration_do_not_wait_for_each_other() {
-    assert_eq!(run(60761, Plan::with_sets(60761), None, false).broken, None);
-}
-
 /// Without its mistake, a biased run has to pass like any other.
 #[test]
 #[ignore = "takes long: tests/run --full"]
