@@ -1,7 +1,7 @@
 //! The Sentinels' side of the in-sync set: they remember which copies hold every acknowledged write.
 //!
-//! [`redoubt_insync`] has the rules and the argument. Here a master's *record* is a register in the manner of Paxos. Every change of
-//! it is an election, be it a failover or one replica more in the set:
+//! [`redoubt_insync`] has the rules and the argument. Every change of a master's *record* is a
+//! [round](redoubt_insync::round) with an election, be it a failover or one replica more in the set:
 //!
 //! ```text
 //! look    the nodes say something else than the record    plan.rs says what would fix that

@@ -127,7 +127,7 @@ impl Leader {
         else {
             return Ok(false);
         };
-        let (Some((node, _)), since) = (plan.yielder, round.poll().since) else { return Ok(false) };
+        let (Some(node), since) = (plan.yielder, round.poll().since) else { return Ok(false) };
         if due.passed(scene.now, since + limit_ms + 1) {
             return Err("the replicas did not catch up while writes were paused".into());
         }
@@ -185,7 +185,7 @@ impl<'a> Scene<'a> {
     /// The actions that bring an order to its node, with a survey behind it.
     fn deliver(&self, order: Order, plan: &Plan, step: u64) -> Result<Vec<Action>, String> {
         let node = match plan.yielder {
-            Some((master, _)) if order.step == Step::Yield => master,
+            Some(master) if order.step == Step::Yield => master,
             _ => plan.node,
         };
         let link = self.link(node).ok_or("the node is forgotten")?;

@@ -178,7 +178,7 @@ impl Leader {
 
     /// The link to the master whose writes we have paused, if there is one.
     pub fn paused_link(&self) -> Option<LinkKey> {
-        Some(self.change.as_ref()?.plan.as_ref()?.yielder?.0)
+        self.change.as_ref()?.plan.as_ref()?.yielder
     }
 
     /// The cause of the failover that we are carrying out.

@@ -26,8 +26,8 @@ pub struct Plan {
     pub copy: CopyId,
     pub set: Set,
     pub settings: Settings,
-    /// The live master that has to pause its writes and hand over first, and its copy.
-    pub yielder: Option<(LinkKey, CopyId)>,
+    /// The live master that has to pause its writes and hand over first.
+    pub yielder: Option<LinkKey>,
     /// The new list of Sentinels, if it changes.
     pub seats: Option<BTreeSet<Seat>>,
 }
@@ -188,7 +188,7 @@ impl Leader {
         let mut choice = view.switchover(terms)?;
         choice.set.0.retain(|copy| !unwilling.contains(*copy));
         let plan = Plan::of(Purpose::Replace(cause), choice, nodes, base.settings)?;
-        Some(Plan { yielder: Some((master.key, base.master.copy)), ..plan })
+        Some(Plan { yielder: Some(master.key), ..plan })
     }
 
     /// Keeps the members that have disobeyed an order from taking over, and returns their copies. If that would leave
