@@ -17,7 +17,7 @@ mod stored {
         ("lz4", include_bytes!("../../node/tests/stored/newer/lz4.rdb")),
         ("zstd", include_bytes!("../../node/tests/stored/newer/zstd.rdb")),
     ];
-    const WARNING: &str = "RDB version 17, which is newer than this program";
+    const WARNING: &str = "RDB version 40, which is newer than this program";
 
     async fn start(scratch: &Scratch, name: &str, line: &str) -> Server {
         ServerSpec::with_file(name, &ours(), &["save \"\"", line]).start(scratch).await.unwrap()
@@ -60,6 +60,36 @@ mod stored {
             assert_users(&node, name).await;
             assert_eq!(node.ask::<u64>(&["GET", "tail"]).await.unwrap(), 1);
         }
+    }
+
+    #[tokio::test]
+    async fn keys_that_bless_protects_load_only_where_nothing_is_evicted() {
+        let scratch = scratch();
+        let bytes = include_bytes!("../../node/tests/stored/newer/redis-8.12.rdb");
+        fs::write(scratch.path().join("dump.rdb"), bytes).unwrap();
+        let evicting = std::process::Command::new(ours())
+            .args([
+                "--port",
+                "0",
+                "--unixsocket",
+                "s",
+                "--maxmemory",
+                "1gb",
+                "--maxmemory-policy",
+                "allkeys-lru",
+            ])
+            .current_dir(scratch.path())
+            .output()
+            .unwrap();
+        let said = String::from_utf8_lossy(&evicting.stdout);
+        assert!(
+            !evicting.status.success() && said.contains("BLESS protects the key 'guarded'"),
+            "{evicting:?}"
+        );
+        let node = start(&scratch, "keeping", &format!("dir {:?}", scratch.path())).await;
+        assert_eq!(node.ask::<String>(&["GET", "guarded"]).await.unwrap(), "b");
+        assert_eq!(node.ask::<u64>(&["BITCOUNT", "runs"]).await.unwrap(), 56);
+        assert!(node.log().contains("loaded without that mark"), "{}", node.log());
     }
 
     #[tokio::test]

@@ -69,6 +69,13 @@ fn turn_ns(tenacity: u32) -> u64 {
     }
 }
 
+impl crate::config::Config {
+    /// Whether there is a limit on memory, and a policy that evicts keys to keep it.
+    pub fn may_evict(&self) -> bool {
+        self.maxmemory > 0 && self.maxmemory_policy != MaxmemoryPolicy::NoEviction
+    }
+}
+
 impl Engine {
     /// Evicts before a command. Returns whether a command that takes more memory may run.
     pub(super) fn make_room(&mut self) -> bool {

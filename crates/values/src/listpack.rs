@@ -72,9 +72,7 @@ impl ListPack {
 
     /// Builds a listpack from the bytes of a file or a peer, after checking every entry.
     pub fn from_bytes(bytes: impl AsRef<[u8]>) -> Result<Self, Corrupt> {
-        let bytes = bytes.as_ref();
-        encoding::validate(bytes)?;
-        Ok(ListPack { bytes: Thin::new(bytes) })
+        Ok(ListPack { bytes: Thin::new(&encoding::validate(bytes.as_ref())?) })
     }
 
     /// Builds a listpack of `entries`, which are written one after the other and then moved once.
@@ -178,6 +176,26 @@ impl ListPack {
         self.insert_encoded(at, &Encoded::of(&Needle::new(element)));
     }
 
+    /// Inserts a pair of elements behind the last pair for which `is_before` holds, or else at the head. The search
+    /// begins at the tail.
+    pub fn insert_pair(&mut self, pair: [&[u8]; 2], is_before: impl Fn(Entry<'_>, Entry<'_>) -> bool) {
+        let (bytes, mut at) = (self.as_bytes(), self.bytes.len() - 1);
+        while at > HEADER {
+            let second = step_back(bytes, at);
+            let first = step_back(bytes, second);
+            if is_before(decode(bytes, first), decode(bytes, second)) {
+                break;
+            }
+            at = first;
+        }
+        let count = self.len() + 2;
+        let [first, second] = pair.map(|element| Encoded::of(&Needle::new(element)));
+        let len = first.len() + second.len();
+        self.resize(at, 0, len);
+        second.write_to(first.write_before(self.body_at(at, len)));
+        self.set_count(count);
+    }
+
     /// Replaces the element at `index`.
     ///
     /// # Panics
@@ -268,6 +286,14 @@ impl ListPack {
     /// The element at `index`, found from the nearer end.
     pub fn get(&self, index: usize) -> Option<Entry<'_>> {
         (index < self.len()).then(|| decode(&self.bytes, self.offset_of(index)))
+    }
+
+    /// Like [`Self::get`], for this many lookups. For more than a few, one walk lists all elements first.
+    pub fn getter<'a>(&'a self, lookups: usize) -> impl Fn(usize) -> Option<Entry<'a>> {
+        /// A lookup steps over a quarter of the elements on average, and a step costs about half as much as a read.
+        const FEW: usize = 8;
+        let listed = if lookups > FEW { Vec::from_iter(self.iter()) } else { Vec::new() };
+        move |index| listed.get(index).copied().or_else(|| self.get(index))
     }
 
     /// The listpack's first element.

@@ -30,6 +30,24 @@ async fn the_snapshots_of_newer_servers_are_moved_and_restored() {
 }
 
 #[tokio::test]
+async fn what_a_node_lacks_of_redis_8_12_is_named_and_can_be_left_out() {
+    let scratch = scratch();
+    let target = alone(&scratch, "target", &node(), &[]).await;
+    let file = |name| format!("{}/../node/tests/stored/newer/{name}.rdb", env!("CARGO_MANIFEST_DIR"));
+    let named =
+        "2 keys are each a set with members that expire, which the target does not hold: 'few', 'many'";
+    run(&mut command(&file("members"), &target, "")).await.ends(1, &[named]);
+    run(&mut command(&file("members"), &target, "--except few --except many")).await.ends(0, &["2 keys"]);
+    until_reply(from_ref(&target), "GET far", "@").await;
+    send(&target, "FLUSHALL").await;
+    run(&mut command(&file("redis-8.12"), &target, "")).await.ends(0, &["4 keys", "such as 'guarded'"]);
+    send(&target, "CONFIG SET maxmemory 1gb maxmemory-policy allkeys-lru").await;
+    let mut restore = crate::program();
+    restore.args(["restore", &target.addr().to_string(), &file("redis-8.12"), "--yes", "--no-backup"]);
+    run(&mut restore).await.ends(1, &["may evict keys, but BLESS protects 'guarded'"]);
+}
+
+#[tokio::test]
 async fn the_stream_of_redis_8_10_is_moved() {
     let scratch = scratch();
     let (master, target) = pair(&scratch).await;

@@ -40,6 +40,8 @@ record! {
         String: run_id, redis_mode, redis_version, valkey_version, redoubt_version, redis_git_sha1, paused_actions;
         Option<u64>: server_time_usec, uptime_in_seconds, total_commands_processed;
         Option<u64>: connected_clients, maxclients, pubsub_channels;
+        u64: slowest_reader_id, slowest_reader_unread_bytes;
+        String: slowest_reader_addr;
         Option<i64>: shutdown_in_milliseconds;
         Option<Sickness>: sickness;
         String: errorstat_READONLY, availability_zone;
@@ -55,7 +57,7 @@ record! {
         Option<u64>: used_memory, maxmemory;
         u64: used_memory_startup, used_memory_dataset, total_system_memory, mem_not_counted_for_evict;
         u64: evicted_keys, current_eviction_exceeded_time, lazyfree_pending_objects, number_of_libraries;
-        u64: number_of_cached_scripts;
+        u64: number_of_cached_scripts, blessed_keys;
         String: maxmemory_policy;
         // Files. Each node that keeps notes has `backup_last_time`.
         bool: loading, aof_enabled, aof_rewrite_in_progress, rdb_bgsave_in_progress;
@@ -144,6 +146,12 @@ pub enum Health {
 }
 
 impl Info {
+    /// Whether the node has a limit on its memory, and a policy that evicts keys to keep it.
+    pub fn may_evict(&self) -> bool {
+        self.maxmemory.is_some_and(|bytes| bytes > 0)
+            && !["", "noeviction"].contains(&&*self.maxmemory_policy)
+    }
+
     pub fn parse(text: &str) -> Info {
         let mut info = Info::default();
         info.read(text);

@@ -41,6 +41,8 @@ pub struct Contents {
     pub(super) largest: Extreme,
     /// A hash with fields that expire.
     pub expiring_hash: Option<Vec<u8>>,
+    /// A key that BLESS protects from eviction.
+    pub(super) blessed: Option<Vec<u8>>,
     /// A stream with idempotent producers.
     pub idempotent_stream: Option<Vec<u8>>,
 }
@@ -104,6 +106,9 @@ impl Contents {
         } else if key.has_producers {
             self.idempotent_stream.get_or_insert_with(|| key.name.clone());
         }
+        if key.is_blessed {
+            self.blessed.get_or_insert_with(|| key.name.clone());
+        }
         if let Some(name) = &key.foreign {
             let foreign = self.foreign.entry(name.clone()).or_default();
             (foreign.keys, foreign.can_be_sent) = (foreign.keys + 1, packer.passes_on(key.kind));
@@ -123,6 +128,15 @@ impl Contents {
     /// Whether there are keys of a type that no node holds.
     pub fn has_foreign_keys(&self) -> bool {
         !self.foreign.is_empty()
+    }
+
+    /// The warning that the keys lose the marks of BLESS, if they have any.
+    pub fn lost_marks(&self) -> Option<String> {
+        let key = self.blessed.as_ref()?.escape_ascii();
+        Some(format!(
+            "BLESS protects keys from eviction, such as '{key}'. The target gets them without that mark, so keep its \
+             maxmemory-policy at noeviction."
+        ))
     }
 
     /// The slots that have keys.

@@ -49,6 +49,7 @@ impl Fit<'_> {
             let mut found = vec![self.lacks_database(&link)?, self.lacks_memory(node, is_master, slots)];
             for contents in self.contents {
                 found.push(lacks_feature(node, contents));
+                found.push(evicts_blessed(node, contents));
                 for (name, foreign) in &contents.foreign {
                     let trial = is_master.then(|| (&link, key_in_slot(self.trial_key, slot)));
                     if lacks_type(node, foreign, trial)? {
@@ -165,6 +166,14 @@ fn lacks_feature(node: &Node, contents: &Contents) -> Option<String> {
         _ => return None,
     };
     Some(format!("is {}, which has no {what}. Upgrade it.", node.member.version()))
+}
+
+fn evicts_blessed(node: &Node, contents: &Contents) -> Option<String> {
+    let key = contents.blessed.as_ref().filter(|_| node.member.info.may_evict())?.escape_ascii();
+    Some(format!(
+        "may evict keys, but BLESS protects '{key}' from that, and the mark is not carried over. Run `redoubtctl config \
+         set maxmemory-policy noeviction`, or leave such keys out with --except."
+    ))
 }
 
 fn takes_no_such_size(node: &Node, contents: &Contents) -> Option<String> {

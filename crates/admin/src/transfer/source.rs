@@ -232,6 +232,9 @@ impl Source {
         if contents.idempotent_stream.is_some() && !packer.keeps_producers {
             self.warn(PRODUCERS_LEFT_OUT);
         }
+        if let Some(text) = contents.lost_marks() {
+            self.warn(text);
+        }
         self.warnings
             .take()
             .iter()

@@ -70,6 +70,7 @@ fixed! {
     }
     Warn "every thread that serves clients both reads and writes" {
         "io-threads-do-reads" = "yes",
+        "io-threads-client-types" [MULTI_ARG] = "all",
     }
     Warn "threads run where the system puts them; start the node under taskset to bind it" {
         "server_cpulist" | "server-cpulist" = "",
@@ -137,6 +138,8 @@ fixed! {
     Warn "these figures are not collected" {
         "cluster-compatibility-sample-ratio" = "0",
         "key-memory-histograms" = "no",
+        "off-cpu-tracking" = "no",
+        "stream-stats" = "no",
     }
     Warn "each process draws its own seed" {
         "hash-seed" = "",
@@ -145,6 +148,8 @@ fixed! {
         "lookahead" = "16",
         "prefetch-batch-max-size" = "16",
         "max-new-connections-per-cycle" = "10",
+        "priority-preemptive-poll-interval-us" = "2000",
+        "priority-subnets" = "",
         "events-per-io-thread" [HIDDEN] = "2",
         "io-threads-always-active" [HIDDEN] = "no",
     }
@@ -171,6 +176,56 @@ fixed! {
     Warn "entries of the slow log have these limits" {
         "slowlog-entry-max-argc" = "32",
         "slowlog-entry-max-string-len" = "128",
+    }
+    Warn "there is no command BACKUP. Take backups with `redoubtctl backup`" {
+        "backupdirname" = "backupdir",
+        "backup-sealed-ttl" = "0",
+    }
+    Refuse "a node starts only on its own files. Load another with `redoubtctl restore`" {
+        "preload-file" = "",
+    }
+    Warn "every hash holds the names of its own fields" {
+        "hash-min-template-entries" = "0",
+        "hash-max-template-entries" = "0",
+        "hash-rdb-load-min-template-entries" = "0",
+        "hash-rdb-load-max-template-entries" = "0",
+        "hash-rdb-load-template-disassembly-threshold" = "0",
+    }
+    Warn "a bitmap is always a string" {
+        "bitmap-default-roaring" = "no",
+    }
+    Warn "replication is never compressed" {
+        "repl-compression" = "no",
+        "repl-compression-max-latency" = "100",
+    }
+    Warn "writes are not slowed down for a replica outside the in-sync set" {
+        "repl-throttling-enabled" = "no",
+    }
+    Warn "snapshots never fork" {
+        "forkless-infrastructure-enabled" = "no",
+        "forkless-policy" = "require-fork",
+    }
+    Warn "hot keys are tracked only after HOTKEYS START" {
+        "hotkeys-sampling-percentage" = "1",
+        "hotkeys-top-k" = "0",
+        "hotkeys-window-seconds" = "1",
+    }
+    Warn "only the number of cached scripts is limited" {
+        "maxmemory-scripts" = "0",
+    }
+    Warn "protected-mode and the node's password guard the cluster bus" {
+        "cluster-bus-port-protected-mode" = "yes",
+    }
+    Warn "CONFIG REWRITE has one way to write the file" {
+        "config-rewrite-source-aware" [HIDDEN] = "no",
+    }
+    Refuse "the groups for the exchange of keys cannot be chosen. Leave the directive out" {
+        "tls-groups" = "",
+    }
+    Refuse "a node has one certificate. Name it with tls-cert-file and tls-key-file" {
+        "tls-alt-cert-file" = "",
+        "tls-alt-key-file" = "",
+        "tls-alt-key-file-pass" [SENSITIVE] = "",
     }
     Warn "arrays and vector sets are not supported" {
         "array-slice-size" = "4096",

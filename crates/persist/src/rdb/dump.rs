@@ -75,6 +75,7 @@ pub fn parse_payload(payload: &[u8], options: &ReadOptions) -> Result<Value, Pay
     match parser.parse(&mut scanner, &Templates::default()) {
         Ok(Some(value)) if scanner.rest().is_empty() => Ok(value),
         Ok(_) | Err(Stop::More) => Err(PayloadError::Value(None)),
+        Err(Stop::Foreign(name)) => Err(PayloadError::Unsupported(name.into())),
         Err(Stop::Bad(error)) => Err(PayloadError::Value(Some(error))),
     }
 }

@@ -1,8 +1,8 @@
-//! The RDB format: reading every version up to 15 and Valkey's 80 and 81, writing version 10 or, if asked to, another
+//! The RDB format: reading every version up to 17 and Valkey's 80 and 81, writing version 10 or, if asked to, another
 //! from 9 to 12 or Valkey's 80. Some data need version 12 or 13. A later version is tried: see [`Header`].
 //!
 //! A file is `REDIS` and four digits of version (for Valkey's own versions `VALKEY` and three), then records that start
-//! with a byte each: an opcode (242 to
+//! with a byte each: an opcode (241 to
 //! 255), or the type of a key whose name and value follow. The last opcode is followed by the checksum of
 //! everything before it. Numbers and lengths are packed into one to nine bytes; strings come verbatim, as
 //! small integers in binary, or LZF-compressed.
@@ -56,7 +56,7 @@ pub use values::ValueLimits;
 pub use write::{Preamble, RdbWriter, Replication, WriteOptions};
 
 /// The newest Redis RDB version that is known.
-pub const MAX_VERSION: u32 = 15;
+pub const MAX_VERSION: u32 = 17;
 /// The newest Redis RDB version that `rdb-version` may ask for.
 pub const MAX_WRITE_VERSION: u32 = 12;
 /// The newest Valkey RDB version that is known, that of its release 9.2.
@@ -99,10 +99,17 @@ fn is_of_valkey(version: u32) -> bool {
     version >= VALKEY_VERSION
 }
 
+/// Whether this RDB version has the types and the opcode that Redis 8.12 has added.
+fn is_of_redis_8_12(version: u32) -> bool {
+    (16..VALKEY_VERSION).contains(&version)
+}
+
 /// Record types that are not keys.
 pub mod opcode {
     /// The numbers from this one on are taken for opcodes, known or not, so no key's name is expected behind them.
     pub const FIRST: u8 = 224;
+    /// Redis's mark of the next key, which BLESS has protected from eviction.
+    pub const NO_EVICT: u8 = 241;
     /// Redis's list of fields for compact hashes, or a command that Valkey has run while it wrote the RDB.
     pub const TEMPLATE_OR_COMMAND: u8 = 242;
     /// Valkey's record of a slot import, or since Redis's version 13 a module's metadata of a key.
@@ -154,6 +161,9 @@ pub mod kind {
     pub const COMPACT_LISTPACK_REF: u8 = 30;
     pub const COMPACT_STRINGS: u8 = 31;
     pub const COMPACT_STRINGS_REF: u8 = 32;
+    pub const BITMAP: u8 = 33;
+    pub const SET_LISTPACK_EXPIRING: u8 = 34;
+    pub const SET_EXPIRING: u8 = 35;
 
     /// Whether values of this type are hashes that store their fields apart from their values.
     pub fn is_compact_hash(kind: u8) -> bool {
@@ -178,6 +188,9 @@ pub mod kind {
             (22 | 23, false) => "hash of a release candidate of Redis 7.4",
             (VALKEY_PATH_HASH, true) => "path hash",
             (ARRAY, false) => "sparse array",
+            (SET_LISTPACK_EXPIRING | SET_EXPIRING, _) if super::is_of_redis_8_12(version) => {
+                "set with members that expire"
+            }
             _ => return None,
         })
     }

@@ -24,7 +24,8 @@ use super::scan::{self, LONGEST_TOKEN, Parsed, Scanner, Stop, StringHead, string
 use super::values::compact_hash::Templates;
 use super::values::{ValueLimits, ValueParser};
 use super::{
-    Checksum, Crc64, EncodeOptions, HEADER_BYTES, Header, container, dump_payload, is_of_valkey, kind, opcode,
+    Checksum, Crc64, EncodeOptions, HEADER_BYTES, Header, container, dump_payload, is_of_redis_8_12,
+    is_of_valkey, kind, opcode,
 };
 
 /// A value of more bytes than this is large, and its pieces have about this size.
@@ -96,6 +97,8 @@ pub struct Key {
     pub count: u64,
     /// The value is a stream with idempotent producers, or with its own settings for them.
     pub has_producers: bool,
+    /// BLESS has protected the key from eviction. That mark is not part of the value.
+    pub is_blessed: bool,
     /// The value's type in words, if no node holds it. The value can then only be passed on as it is, or left out.
     pub foreign: Option<String>,
 }
@@ -223,7 +226,7 @@ impl<S: Stored> Outline<S> {
     }
 
     fn next_record(&mut self) -> Read<Option<Record>> {
-        let mut expiry_ms = None;
+        let (mut expiry_ms, mut is_blessed) = (None, false);
         self.at = self.next;
         let record = loop {
             match self.token(record_head)? {
@@ -255,6 +258,8 @@ impl<S: Stored> Outline<S> {
                 RecordHead::TemplateOrCommand => {
                     return Err(corrupt(self.at, unknown_type(opcode::TEMPLATE_OR_COMMAND)));
                 }
+                RecordHead::NoEvict if is_of_redis_8_12(self.version) => is_blessed = true,
+                RecordHead::NoEvict => return Err(corrupt(self.at, unknown_type(opcode::NO_EVICT))),
                 RecordHead::ResizeDb { .. }
                 | RecordHead::SlotInfo
                 | RecordHead::Idle(_)
@@ -262,6 +267,7 @@ impl<S: Stored> Outline<S> {
                 RecordHead::Type(kind) => {
                     let name = self.bytes()?.into();
                     let key = self.key(name, kind, expiry_ms.take())?;
+                    let key = Key { is_blessed: std::mem::take(&mut is_blessed), ..key };
                     // Old servers have written empty collections, which create no key.
                     let may_be_empty =
                         key.bytes <= EMPTY_BYTES && kind != kind::STRING && key.foreign.is_none();
@@ -379,6 +385,7 @@ impl<S: Stored> Outline<S> {
         scanner.feed(body);
         parser.parse(&mut scanner, &self.templates).map_err(|stop| match stop {
             Stop::Bad(RdbError::Corrupt { what, .. }) => corrupt(key.body.start, what).in_key(&key.name),
+            Stop::Foreign(name) => self.unsupported(&key.name, kind, Some(name.into())),
             _ => corrupt(key.body.start, "the value is malformed").in_key(&key.name),
         })
     }
@@ -396,14 +403,17 @@ impl<S: Stored> Outline<S> {
     fn key(&mut self, name: Vec<u8>, kind: u8, expiry_ms: Option<i64>) -> Read<Key> {
         let (start, mut foreign, mut count, mut has_producers) = (self.at, None, 0, false);
         (self.unpacked, self.longest) = (0, 0);
-        if ValueParser::new(kind, self.version, self.limits).is_some() {
+        if kind == kind::BITMAP && is_of_redis_8_12(self.version) {
+            foreign = self.bitmap().map_err(|error| error.in_key(&name))?;
+        } else if ValueParser::new(kind, self.version, self.limits).is_some() {
             (count, has_producers) = self.pass_value(kind).map_err(|error| error.in_key(&name))?;
         } else {
             let passed = self.foreign_value(kind).map_err(|error| error.in_key(&name))?;
             foreign = Some(passed.ok_or_else(|| self.unsupported(&name, kind, None))?);
         }
         let (body, bytes, longest) = (start..self.at, self.unpacked.max(self.at - start), self.longest);
-        Ok(Key { db: self.db, name, expiry_ms, kind, body, bytes, longest, count, has_producers, foreign })
+        let (db, is_blessed) = (self.db, false);
+        Ok(Key { db, name, expiry_ms, kind, body, bytes, longest, count, has_producers, is_blessed, foreign })
     }
 
     /// Passes over a value. Returns [`Key::count`] and [`Key::has_producers`].

@@ -26,7 +26,7 @@ use super::record::{RecordHead, record_head, slot_range, unknown_type};
 use super::scan::{Parsed, Scan, Scanner, Stop};
 use super::values::compact_hash::{FieldsReader, Templates};
 use super::values::{ValueLimits, ValueParser};
-use super::{is_of_valkey, kind, opcode};
+use super::{is_of_redis_8_12, is_of_valkey, kind, opcode};
 
 /// Options for reading an RDB.
 #[derive(Debug, Clone)]
@@ -79,6 +79,11 @@ pub enum Item {
     EmptyKey {
         /// The database that the key would be in.
         db: u32,
+        /// The key's name.
+        key: Vec<u8>,
+    },
+    /// BLESS has protected the key that comes next from eviction. No node holds that mark.
+    Blessed {
         /// The key's name.
         key: Vec<u8>,
     },
@@ -174,6 +179,7 @@ struct Pending {
     expiry_ms: Option<i64>,
     idle_s: Option<u64>,
     freq: Option<u8>,
+    is_blessed: bool,
 }
 
 enum State {
@@ -230,6 +236,9 @@ impl RdbReader {
                 Ok(None) if matches!(self.state, State::Done) => return Ok(Step::End),
                 Ok(None) => {}
                 Err(Stop::More) => return Ok(Step::NeedMore),
+                Err(Stop::Foreign(_)) => {
+                    unreachable!("only values are foreign, and the step names their key")
+                }
                 Err(Stop::Bad(error)) => return Err(self.explain(error)),
             }
         }
@@ -356,11 +365,19 @@ impl RdbReader {
                 let Some(parser) = ValueParser::new(kind, self.version(), self.limits) else {
                     return Err(self.refuse(kind, key).into());
                 };
+                let mark = self.pending.is_blessed.then(|| Item::Blessed { key: key.clone() });
                 self.state = State::Value { key, parser };
-                return Ok(None);
+                return Ok(mark);
             }
             State::Value { key, parser } => {
-                let value = parser.parse(&mut self.scanner, &self.templates)?;
+                let value = match parser.parse(&mut self.scanner, &self.templates) {
+                    Err(Stop::Foreign(name)) => {
+                        let (offset, db, key, kind) =
+                            (self.record, self.db, std::mem::take(key), parser.kind);
+                        return Err(RdbError::Unsupported { offset, db, key, kind, name: name.into() }.into());
+                    }
+                    parsed => parsed?,
+                };
                 let key = std::mem::take(key);
                 self.finish_key(key, value)
             }
@@ -410,6 +427,8 @@ impl RdbReader {
             RecordHead::TemplateOrCommand => {
                 return Err(self.scanner.corrupt(unknown_type(opcode::TEMPLATE_OR_COMMAND)).into());
             }
+            RecordHead::NoEvict if is_of_redis_8_12(self.version()) => self.pending.is_blessed = true,
+            RecordHead::NoEvict => return Err(self.scanner.corrupt(unknown_type(opcode::NO_EVICT)).into()),
             RecordHead::ExpiryMs(when) => self.pending.expiry_ms = (when != -1).then_some(when),
             RecordHead::Idle(seconds) => self.pending.idle_s = Some(seconds),
             RecordHead::Freq(freq) => self.pending.freq = Some(freq),
@@ -421,7 +440,7 @@ impl RdbReader {
     }
 
     fn finish_key(&mut self, key: Vec<u8>, value: Option<Value>) -> Item {
-        let Pending { expiry_ms, idle_s, freq } = std::mem::take(&mut self.pending);
+        let Pending { expiry_ms, idle_s, freq, .. } = std::mem::take(&mut self.pending);
         match value {
             Some(value) => Item::Key(RdbKey { db: self.db, key, expiry_ms, idle_s, freq, value }),
             None => Item::EmptyKey { db: self.db, key },

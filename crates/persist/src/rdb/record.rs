@@ -16,6 +16,7 @@ pub(super) enum RecordHead {
     SlotInfo,
     SlotImportOrKeyMeta,
     TemplateOrCommand,
+    NoEvict,
     ExpiryMs(i64),
     Idle(u64),
     Freq(u8),
@@ -31,6 +32,7 @@ pub(super) fn record_head(bytes: &[u8]) -> Parsed<RecordHead> {
         opcode::FUNCTION => Some((RecordHead::Function, 1)),
         opcode::SLOT_IMPORT_OR_KEY_META => Some((RecordHead::SlotImportOrKeyMeta, 1)),
         opcode::TEMPLATE_OR_COMMAND => Some((RecordHead::TemplateOrCommand, 1)),
+        opcode::NO_EVICT => Some((RecordHead::NoEvict, 1)),
         opcode::FUNCTION_PRE_RELEASE => return Err("Pre-release function format not supported.".into()),
         opcode::MODULE_AUX => {
             let head = numbers(bytes, 1)?;

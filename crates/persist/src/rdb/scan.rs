@@ -25,6 +25,8 @@ pub(super) enum Stop {
     More,
     /// The bytes are not valid RDB.
     Bad(RdbError),
+    /// The value is sound, but of a kind that no node holds, with this name.
+    Foreign(&'static str),
 }
 
 impl From<RdbError> for Stop {
@@ -255,7 +257,8 @@ impl Scanner {
             .ok_or_else(|| self.corrupt("Invalid LZF compressed string").into())
     }
 
-    fn bounded(&self, length: u64) -> Scan<usize> {
+    /// The length of a string, if it is not longer than the longest that is accepted.
+    pub(super) fn bounded(&self, length: u64) -> Scan<usize> {
         if length > self.max_string as u64 {
             return Err(self
                 .corrupt(format!("a string of {length} bytes (at most {})", self.max_string))

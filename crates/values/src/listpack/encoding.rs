@@ -9,7 +9,9 @@
 //! | `0xF0` + 4 | string, length 32 bits little-endian |
 //! | `0xF1`…`0xF4` | integer of 16, 24, 32, 64 bits little-endian |
 
-use super::{COUNT_UNKNOWN, END, Entry, HEADER, Needle};
+use std::borrow::Cow;
+
+use super::{COUNT_UNKNOWN, END, Entry, HEADER, Needle, TOTAL};
 use crate::Corrupt;
 
 const STR_6: u8 = 0x80;
@@ -203,8 +205,8 @@ pub(super) fn read(bytes: &[u8], at: usize) -> (Entry<'_>, usize) {
     (entry, at + len + backlen_size(len))
 }
 
-/// Checks a whole listpack and counts its entries.
-pub(super) fn validate(bytes: &[u8]) -> Result<usize, Corrupt> {
+/// Checks a whole listpack. Returns it with every backlen in its usual form, which is the only one that is read later.
+pub(super) fn validate(bytes: &[u8]) -> Result<Cow<'_, [u8]>, Corrupt> {
     let corrupt = |at, what| Err(Corrupt { structure: "listpack", at, what });
     let total = bytes.len();
     if total < HEADER + 1 {
@@ -217,19 +219,44 @@ pub(super) fn validate(bytes: &[u8]) -> Result<usize, Corrupt> {
         return corrupt(total - 1, "no terminator at the end");
     }
     let (mut at, mut count) = (HEADER, 0);
+    let (mut widened, mut copied) = (Vec::new(), 0);
     while at < total - 1 {
-        at = check_entry(&bytes[..total - 1], at)?;
-        count += 1;
+        let (end, short_backlen) = check_entry(&bytes[..total - 1], at)?;
+        if let Some(backlen) = short_backlen {
+            // The usual form is the short one behind an empty group.
+            widened.extend_from_slice(&bytes[copied..backlen]);
+            widened.extend([0, 0xFF]);
+            copied = backlen + 1;
+        }
+        (at, count) = (end, count + 1);
     }
     let declared = u16::from_le_bytes(array(bytes, 4));
     if declared != COUNT_UNKNOWN && usize::from(declared) != count {
         return corrupt(4, "count in the header is not the number of entries");
     }
-    Ok(count)
+    if widened.is_empty() {
+        return Ok(bytes.into());
+    }
+    widened.extend_from_slice(&bytes[copied..]);
+    let Ok(total) = u32::try_from(widened.len()) else { return corrupt(0, "too long") };
+    widened[..TOTAL].copy_from_slice(&total.to_le_bytes());
+    Ok(widened.into())
 }
 
-/// Checks the entry at `at`, which must end within `entries`, and returns where it ends.
-fn check_entry(entries: &[u8], at: usize) -> Result<usize, Corrupt> {
+/// The backlen that Redis 8.8.0 to 8.8.4 and 8.10.0 to 8.10.3, and Valkey 9.1.0 to 9.1.2, write for the three lengths
+/// whose groups of seven bits are all full. It has one byte less than the usual form, which begins with a zero.
+fn short_backlen(len: usize) -> Option<&'static [u8]> {
+    match len {
+        16383 => Some(&[0x7F, 0xFF]),
+        2097151 => Some(&[0x7F, 0xFF, 0xFF]),
+        268435455 => Some(&[0x7F, 0xFF, 0xFF, 0xFF]),
+        _ => None,
+    }
+}
+
+/// Checks the entry at `at`, which must end within `entries`. Returns where it ends, and where its backlen begins if that
+/// is a [`short_backlen`].
+fn check_entry(entries: &[u8], at: usize) -> Result<(usize, Option<usize>), Corrupt> {
     let corrupt = |what| Err(Corrupt { structure: "listpack", at, what });
     let head_len = match entries[at] {
         0..INT_13 => 1,
@@ -242,6 +269,11 @@ fn check_entry(entries: &[u8], at: usize) -> Result<usize, Corrupt> {
         return corrupt("entry is cut off");
     }
     let len = entry_len(entries, at);
+    if let Some(short) = short_backlen(len)
+        && entries.get(at + len..).is_some_and(|behind| behind.starts_with(short))
+    {
+        return Ok((at + len + short.len(), Some(at + len)));
+    }
     let size = len + backlen_size(len);
     if entries.len() - at < size {
         return corrupt("entry reaches past the end");
@@ -252,5 +284,5 @@ fn check_entry(entries: &[u8], at: usize) -> Result<usize, Corrupt> {
     if entries[at + len..at + size] != *backlen {
         return corrupt("length after the entry is not its length");
     }
-    Ok(at + size)
+    Ok((at + size, None))
 }

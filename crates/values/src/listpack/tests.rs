@@ -267,3 +267,26 @@ fn what_is_wrong_is_named() {
     let bytes = [&[12, 0, 0, 0, 1, 0], &huge[..], &[0xFF]].concat();
     assert_eq!(refused(&bytes), text("6: entry reaches past the end"));
 }
+
+#[test]
+fn a_backlen_of_one_byte_less_is_read_at_the_bounds_and_nowhere_else() {
+    let written = |lens: &[usize], backlen: &[u8]| {
+        let mut bytes = vec![0, 0, 0, 0, 2 * lens.len() as u8, 0];
+        for &len in lens {
+            bytes.extend(
+                [&[0xF0][..], &(len as u32).to_le_bytes(), &vec![b'j'; len], backlen, &[7, 1]].concat(),
+            );
+        }
+        bytes.push(0xFF);
+        let total = (bytes.len() as u32).to_le_bytes();
+        bytes[..4].copy_from_slice(&total);
+        ListPack::from_bytes(bytes)
+    };
+    for (len, short) in [(16378, &[0x7F, 0xFF][..]), (2097146, &[0x7F, 0xFF, 0xFF])] {
+        let text = vec![b'j'; len];
+        let usual = ListPack::from_entries([Entry::Str(&text), Entry::Int(7)].repeat(2));
+        assert!(written(&[len, len], short).is_ok_and(|pack| pack == usual), "{len}");
+        assert!(ListPack::from_bytes(usual.as_bytes()).is_ok_and(|pack| pack == usual), "{len}");
+        assert!(written(&[len + 1], short).is_err() && written(&[len], &[0x7F, 0xFE, 0xFF]).is_err());
+    }
+}

@@ -117,9 +117,13 @@ pub fn add(
         let order = Order { table: &table, directory, room, pause, name: Some(name) };
         take(ctl, order, || ctl.survey().map(|now| Entry::all_of(&now)))
     })?;
-    let keys = summary.keys.map_or(String::new(), |keys| format!("{keys} keys, "));
-    let bytes = size(summary.bytes());
-    ctl.out.say(format_args!("[OK] The backup is written and checked: {} ({keys}{bytes})", path.display()));
+    let (shown, bytes) = (path.display(), size(summary.bytes()));
+    match summary.keys {
+        Some(keys) => ctl.out.say(format_args!("[OK] The backup is written and checked: {shown} ({keys} keys, {bytes})")),
+        None => ctl.out.warn(format!(
+            "The backup is written, and its checksums hold, but not all of its values could be checked: {shown} ({bytes})"
+        )),
+    }
     Ok((path, summary))
 }
 

@@ -98,7 +98,10 @@ fn fault_of_snapshot(path: &Path, error: &RdbError) -> Option<String> {
     let is_foreign = header.is_some_and(|header| !own_versions().any(|own| own == header.version));
     match (Trailer::of_file(path), error) {
         (Ok(Trailer::Right), _) => None,
-        (Ok(Trailer::Absent), RdbError::Unsupported { .. } | RdbError::Command { .. }) if is_foreign => None,
+        (
+            Ok(Trailer::Absent),
+            RdbError::Unsupported { .. } | RdbError::Command { .. } | RdbError::Blessed(_),
+        ) if is_foreign => None,
         (Ok(_), RdbError::Signature) => Some("it does not begin as a snapshot does".into()),
         (Ok(_), RdbError::ShortRead { offset, .. }) => Some(format!("it is cut off at offset {offset}")),
         (Ok(_), _) => Some("its checksum is wrong".into()),

@@ -204,7 +204,7 @@ fn check_all(admin: &Admin, files: &[PathBuf]) -> Result<Option<u64>> {
             Err(error) if checksum_at_end(&file) == Some(Checksum::Valid) => {
                 is_counted = false;
                 admin.out.say(format_args!(
-                    "[WARNING] A snapshot is intact, but only the program that wrote it can load it. {error}"
+                    "[WARNING] A snapshot has arrived whole, but a node of Redoubt cannot load it. {error}"
                 ));
             }
             Err(error) => return Err(error),

@@ -73,3 +73,17 @@ fn info_and_hello_name_the_version_that_is_set() {
     assert!(h.run("INFO server").contains("redis_version:7.4.0\r\n"));
     assert!(h.run("HELLO").contains("version\r\n$5\r\n7.4.0\r\n"));
 }
+
+#[test]
+fn the_lines_that_redis_8_12_and_valkey_9_2_ship_load() {
+    let lines = "backupdirname \"backupdir\"\nbackup-sealed-ttl 0\nhash-min-template-entries 0\n\
+        hash-max-template-entries 0\nhash-rdb-load-min-template-entries 0\nhash-rdb-load-max-template-entries 0\n\
+        hash-rdb-load-template-disassembly-threshold 0\nrepl-compression no\nrepl-throttling-enabled no\n\
+        off-cpu-tracking yes";
+    let loaded = load(lines).unwrap();
+    assert_eq!(loaded.config, Config::default());
+    assert_eq!(loaded.warnings, ["off-cpu-tracking has no effect: these figures are not collected"]);
+    for line in ["preload-file rdb:/backup.rdb", "tls-groups X25519", "tls-alt-cert-file other.crt"] {
+        assert!(load_error(line).starts_with("not available: "), "{line}");
+    }
+}

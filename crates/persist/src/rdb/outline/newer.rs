@@ -1,10 +1,11 @@
-//! Passes over the types that only recent servers have: compact hashes, and the values that no node holds.
+//! Passes over the types that only recent servers have: compact hashes, roaring bitmaps, and the values that no node holds.
 
 use super::super::module::value_name;
+use super::super::values::bitmap;
 use super::super::values::compact_hash::{
     COUNTED_FIELDS, Fields, PACKED_FIELDS, listpack, packed_fields, unknown_form,
 };
-use super::super::{is_of_valkey, kind};
+use super::super::{is_of_redis_8_12, is_of_valkey, kind};
 use super::{Outline, Read, Stored, corrupt};
 
 impl<S: Stored> Outline<S> {
@@ -51,6 +52,18 @@ impl<S: Stored> Outline<S> {
         Ok(fields.len() as u64)
     }
 
+    /// Passes over a roaring bitmap, which counts as the string that it becomes. Returns its type in words if it is too
+    /// long for that.
+    pub(super) fn bitmap(&mut self) -> Read<Option<String>> {
+        let len = self.number()?;
+        self.text()?;
+        if len > bitmap::MOST_BYTES {
+            return Ok(Some(bitmap::TOO_LONG.into()));
+        }
+        self.count_string(len);
+        Ok(None)
+    }
+
     /// Passes over a value that no node holds, and returns its type in words. `None` if its layout is unknown.
     pub(super) fn foreign_value(&mut self, kind: u8) -> Read<Option<String>> {
         match (kind, is_of_valkey(self.version)) {
@@ -61,9 +74,21 @@ impl<S: Stored> Outline<S> {
             }
             (kind::ARRAY, false) => self.sparse_array()?,
             (kind::VALKEY_PATH_HASH, true) => _ = self.repeat(Self::path)?,
+            (kind::SET_LISTPACK_EXPIRING | kind::SET_EXPIRING, _) if is_of_redis_8_12(self.version) => {
+                self.expiring_set(kind)?;
+            }
             _ => return Ok(None),
         }
         Ok(kind::unsupported_name(kind, self.version).map(String::from))
+    }
+
+    /// A set with members that expire has their earliest time, and then a listpack or a time before each member.
+    fn expiring_set(&mut self, kind: u8) -> Read {
+        self.skip(8)?;
+        if kind == kind::SET_LISTPACK_EXPIRING {
+            return self.text().map(drop);
+        }
+        self.repeat(|it| it.number().and_then(|_| it.text()).map(drop)).map(drop)
     }
 
     /// An array has a count, 0 or else 1 and the index for the next insertion, and its elements. Each of those has an

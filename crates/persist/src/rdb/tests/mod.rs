@@ -24,6 +24,7 @@ fn describe(item: &Item) -> String {
         Item::SelectDb(db) => format!("db {db}"),
         Item::ResizeDb { keys, expires } => format!("resize {keys} {expires}"),
         Item::EmptyKey { db, key } => format!("empty {db}/{}", key.escape_ascii()),
+        Item::Blessed { key } => format!("blessed {}", key.escape_ascii()),
         Item::Function(source) => format!("function {}", source.escape_ascii()),
         Item::ModuleAux { module } => format!("module {module}"),
         Item::SlotImport { name, slots } => format!("import {} {:?}", name.escape_ascii(), slots.ranges()),

@@ -1,4 +1,4 @@
-//! The formats of Redis 8.10 and Valkey 9.2, and versions that are later still.
+//! The formats of Redis 8.10, Redis 8.12 and Valkey 9.2, and versions that are later still.
 
 use std::io::{self, Read};
 use std::ops::Range;
@@ -132,7 +132,7 @@ fn a_compact_hash_has_to_fit_its_template() {
 
 #[test]
 fn a_later_version_is_read_only_with_a_checksum_that_holds() {
-    for (header, stated) in [("REDIS0016", 16), ("REDIS0081", 81), ("REDIS9999", 9999), ("VALKEY082", 82)] {
+    for (header, stated) in [("REDIS0018", 18), ("REDIS0081", 81), ("REDIS9999", 9999), ("VALKEY082", 82)] {
         let with = |records: &[u8]| {
             let summed = [header.as_bytes(), records, b"\xff"].concat();
             [&summed[..], &crc64(&summed).to_le_bytes()].concat()
@@ -145,8 +145,8 @@ fn a_later_version_is_read_only_with_a_checksum_that_holds() {
         for (bytes, why) in [
             ([body, &[0; 8]].concat(), "it has no checksum"),
             ([body, &[1; 8]].concat(), "Wrong RDB checksum"),
-            (with(b"\x22\x01k\x00"), "in key 'k' -> Unknown RDB encoding type 34"),
-            (with(b"\xf1\x00\x01k\x01v"), "Unknown RDB encoding type 241"),
+            (with(b"\x32\x01k\x00"), "in key 'k' -> Unknown RDB encoding type 50"),
+            (with(b"\xf0\x00\x01k\x01v"), "Unknown RDB encoding type 240"),
         ] {
             for error in errors(&bytes) {
                 assert!(error.starts_with(&format!("Can't handle RDB format version {stated}.")), "{error}");
@@ -209,6 +209,13 @@ fn an_outline_passes_over_the_values_that_no_node_holds() {
     for (header, record, name) in [
         ("REDIS0014", &array[..], "sparse array"),
         ("REDIS0014", b"\x07\x01k\x81\xbd\xe7\x2d\xa2\xbb\x1e\xb4\x00\x02\x01\x00", "vector set"),
+        ("REDIS0017", b"\x22\x01k12345678\x03abc", "set with members that expire"),
+        ("REDIS0017", b"\x23\x01k12345678\x02\x01\x01a\x00\xc0\x07", "set with members that expire"),
+        (
+            "REDIS0017",
+            b"\x21\x01k\x80\x20\0\0\x01\x08\0\0\0\0\0\0\0\0",
+            "roaring bitmap of more than 512 MiB",
+        ),
         ("VALKEY081", b"\x17\x01k\x01\x01p\x02\x01f\x01v\x01g\x01w", "path hash"),
     ] {
         let bytes = [header.as_bytes(), record, b"\x00\x01s\x01v\xff", &[0; 8]].concat();
@@ -221,4 +228,56 @@ fn an_outline_passes_over_the_values_that_no_node_holds() {
         let dumped = payload(&outline.raw(&keys[0]).expect("bytes"), outline.version as u16);
         assert!(parse_payload(&dumped, &options()).expect_err("refused").to_string().contains(name));
     }
+}
+
+#[test]
+fn the_marks_and_roaring_bitmaps_of_redis_8_12_are_read() {
+    let bytes = stored("redis-8.12");
+    let mut runs = vec![0; 1_125_001];
+    runs[16380..16388].copy_from_slice(b"\x07\xff\xff\xff\xff\xff\xff\xf0");
+    runs[1_000_000] = 0x40;
+    let (small, runs) =
+        (r"string @\x00\x02\x00\x00\x00\x00\x00\x00", format!("string {}", runs.escape_ascii()));
+    for chunk in [1, usize::MAX] {
+        let items = read_in_chunks(&bytes, chunk).expect("sound");
+        assert!(items.array_windows().any(|pair| pair == &["blessed guarded", "key 0/guarded = string b"]));
+        assert_eq!(items.iter().filter(|item| item.starts_with("blessed")).count(), 1);
+        assert!(
+            items.contains(&format!("key 0/small = {small}"))
+                && items.contains(&format!("key 0/runs = {runs}"))
+        );
+    }
+    let (mut outline, keys) = outline(&bytes).expect("sound");
+    assert!(keys.len() == 4 && keys.iter().all(|key| key.is_blessed == (key.name == b"guarded")));
+    let key = keys.iter().find(|key| key.name == b"runs").expect("it is there");
+    assert!(
+        key.bytes >= 1_125_001 && describe_value(&outline.value(key).expect("sound").expect("bits")) == runs
+    );
+    assert!(errors(&file(15, b"\xf1\x00\x01k\x01v")).iter().all(|error| error.contains("encoding type 241")));
+}
+
+#[test]
+fn a_roaring_bitmap_has_to_be_well_formed_and_within_its_length() {
+    let restore = |len: u64, bits: &[u8]| {
+        let mut value = vec![kind::BITMAP];
+        put_number(&mut value, len);
+        parse_payload(&payload(&[value, string(bits)].concat(), 17), &options()).map(|it| describe_value(&it))
+    };
+    let mut bits = Vec::new();
+    roaring::RoaringTreemap::from_iter([1, 2, 3, 14]).serialize_into(&mut bits).expect("in memory");
+    assert_eq!(restore(2, &bits).expect("sound"), r"string p\x02");
+    assert!(restore(1, &bits).is_err() && restore(2, &[&bits[..], b"x"].concat()).is_err());
+    assert!((0..bits.len()).all(|end| restore(2, &bits[..end]).is_err()));
+}
+
+#[test]
+fn sets_with_members_that_expire_are_named() {
+    let bytes = stored("members");
+    let keys = outline(&bytes).expect("known layouts").1;
+    let mut foreign =
+        Vec::from_iter(keys.iter().filter(|key| key.foreign.is_some()).map(|key| &key.name[..]));
+    foreign.sort();
+    assert!(keys.len() == 4 && foreign == [&b"few"[..], b"many"]);
+    let error = read(&bytes).expect_err("refused").to_string();
+    assert!(error.contains("' in database 0 is a set with members that expire"), "{error}");
 }

@@ -12,6 +12,7 @@
 //! Values are built in the engine's own types, so that the thread that reads also does the work of building, and
 //! a value never exists twice.
 
+pub(super) mod bitmap;
 pub(super) mod compact_hash;
 mod expiring_hash;
 mod hash;
@@ -87,12 +88,15 @@ pub(super) fn encode<E>(
 
 /// A value being read. Parsing stops where the bytes stop, and carries on from there.
 pub(super) struct ValueParser {
+    /// The value's RDB type.
+    pub(super) kind: u8,
     reader: Reader,
     limits: ValueLimits,
 }
 
 enum Reader {
     String,
+    Bitmap(bitmap::Reader),
     List(list::Reader),
     Set(set::Reader),
     SortedSet(sorted_set::Reader),
@@ -116,14 +120,16 @@ impl ValueParser {
             .or_else(|| hash::Reader::new(kind).map(Reader::Hash))
             .or_else(|| expiring_hash::Reader::new(kind, version).map(Box::new).map(Reader::ExpiringHash))
             .or_else(|| compact_hash::Reader::new(kind, version).map(Box::new).map(Reader::CompactHash))
-            .or_else(|| stream::Reader::new(kind).map(Reader::Stream))?;
-        Some(ValueParser { reader, limits })
+            .or_else(|| stream::Reader::new(kind).map(Reader::Stream))
+            .or_else(|| bitmap::Reader::new(kind, version).map(Reader::Bitmap))?;
+        Some(ValueParser { kind, reader, limits })
     }
 
     /// Parses the value. Returns `None` for an empty one, which creates no key.
     pub(super) fn parse(&mut self, scanner: &mut Scanner, templates: &Templates) -> Scan<Option<Value>> {
         match &mut self.reader {
             Reader::String => string::read(scanner).map(Some),
+            Reader::Bitmap(reader) => reader.read(scanner).map(Some),
             Reader::List(reader) => reader.read(scanner, &self.limits),
             Reader::Set(reader) => reader.read(scanner, &self.limits),
             Reader::SortedSet(reader) => reader.read(scanner, &self.limits),

@@ -25,8 +25,9 @@ use super::source::Lane;
 use super::{Move, is_final, merge, sweep};
 
 /// The commands with several keys that cannot be split, as INFO names them.
-const UNSPLITTABLE: &str = "bitop blmove blmovem brpoplpush copy geosearchstore lmove lmovem pfmerge rename renamenx \
-                            rpoplpush sdiffstore sinterstore sunionstore zdiffstore zinterstore zrangestore zunionstore";
+const UNSPLITTABLE: &str = "bitop blmove blmovem brpoplpush bzmove copy geosearchstore lmove lmovem pfmerge rename \
+                            renamenx rpoplpush sdiffstore sinterstore sunionstore zdiffstore zinterstore zmove \
+                            zmovemember zrangestore zunionstore";
 /// Write commands that a master passes on as commands which every target has.
 const REWRITTEN: &str = "delex delifeq himport himport|set increx msetex";
 const MIXED: &str = "The target's nodes run different programs or versions. A replica that lacks a command drops \
@@ -42,7 +43,7 @@ pub fn demand_faithful(target: &Target<'_>) -> Result {
     for link in &target.links {
         let (info, node) = (link.info("INFO")?, &link.address);
         let policy = &*info.maxmemory_policy;
-        if info.maxmemory.is_some_and(|bytes| bytes > 0) && !["", "noeviction"].contains(&policy) {
+        if info.may_evict() {
             return Err(Error::refused(format!(
                 "Node {node} may evict keys ({policy}), and later writes to them would then go wrong. Run `redoubtctl \
                  config set maxmemory-policy noeviction` for the time of the move."
@@ -125,6 +126,9 @@ pub fn check(
     libraries: &Libraries,
 ) -> Result {
     for warning in std::collections::BTreeSet::from_iter(snapshots.iter().flat_map(|it| &it.warnings)) {
+        job.say(format_args!("[WARNING] {warning}"));
+    }
+    if let Some(warning) = snapshots.iter().find_map(|it| it.contents.lost_marks()) {
         job.say(format_args!("[WARNING] {warning}"));
     }
     let fit = Fit {

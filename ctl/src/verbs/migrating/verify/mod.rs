@@ -91,6 +91,7 @@ pub struct Rules {
     has_usage: bool,
     has_dump: bool,
     has_field_expiry: [bool; 2],
+    has_member_expiry: [bool; 2],
     /// An expiry time was met that a move has deferred.
     met_deferral: AtomicBool,
 }
@@ -110,6 +111,7 @@ impl Rules {
             has_usage: !facts.iter().any(|facts| facts.lacks_usage),
             has_dump: !facts.iter().any(|facts| facts.lacks_dump),
             has_field_expiry: facts.each_ref().map(|facts| !facts.lacks_field_expiry),
+            has_member_expiry: facts.each_ref().map(|facts| facts.has_member_expiry),
             met_deferral: AtomicBool::new(false),
         }
     }

@@ -7,6 +7,8 @@ use jiff::Timestamp;
 use redoubt_admin::link::{items, named, text};
 use redoubt_admin::transfer::now_ms;
 use redoubt_engine::commands::hyperloglog::registers_of;
+use redoubt_keyspace::object::Value as Stored;
+use redoubt_persist::rdb::{ReadOptions, ValueLimits, parse_payload};
 use redoubt_wire::resp::value::Value;
 
 use super::Rules;
@@ -38,6 +40,8 @@ pub enum Part {
         at: usize,
         len: usize,
     },
+    /// A whole string that is a roaring bitmap on one side. GETRANGE refuses those.
+    Bits,
     /// A piece of a list.
     Elements {
         at: usize,
@@ -60,7 +64,8 @@ pub enum Part {
 #[derive(Debug, PartialEq)]
 pub enum Member<'v> {
     Absent,
-    Present,
+    /// A member of a set, with its expiry time or -1.
+    Present(i64),
     Score(f64),
     /// A field's value, and its expiry time or -1.
     Field(&'v Value, i64),
@@ -78,6 +83,7 @@ impl Part {
                 let [first, last] = range(*at, *len);
                 push(&[b"GETRANGE", key, &first, &last], Keep::NAMES);
             }
+            Part::Bits => push(&[b"DUMP", key], Keep::NAMES),
             Part::Elements { at, count } => {
                 let [first, last] = range(*at, *count);
                 push(&[b"LRANGE", key, &first, &last], Keep::VALUES);
@@ -100,6 +106,8 @@ impl Part {
         let reply = &replies[0];
         match self {
             Part::Type if matches!(bytes(reply), b"" | b"none") => Value::Null,
+            // A roaring bitmap of Redis counts as the string that has the same bits.
+            Part::Type if bytes(reply) == b"bitmap" => Value::Bulk(b"string".to_vec()),
             Part::Type => Value::Bulk(bytes(reply).to_vec()),
             Part::Expiry => Value::Integer(expiry_in(reply, rules)),
             // Any reader may refresh a HyperLogLog's cached estimate, and its encoding depends on a directive.
@@ -109,10 +117,11 @@ impl Part {
                     _ => Value::Bulk(bytes(reply).to_vec()),
                 }
             }
+            Part::Bits => dumped_string(reply).map_or_else(|| reply.clone(), Value::Bulk),
             Part::Elements { .. } => Value::Array(items(reply).to_vec()),
             Part::Member(kind, _) => match member_at(*kind, replies, 0, rules) {
                 Member::Absent => Value::Null,
-                Member::Present => Value::Boolean(true),
+                Member::Present(expiry) => Value::Integer(expiry),
                 // Some encodings do not keep the sign of zero.
                 Member::Score(score) => Value::Double(score + 0.0),
                 Member::Field(value, expiry) => Value::Array(vec![value.clone(), Value::Integer(expiry)]),
@@ -172,6 +181,7 @@ impl Part {
                 ("value", "the registers of the HyperLogLog differ".into())
             }
             Part::Bytes { at, .. } => ("value", parting("byte", *at, [bytes(a), bytes(b)], names)),
+            Part::Bits => ("value", parting("byte", 0, [bytes(a), bytes(b)], names)),
             Part::Elements { at, .. } => ("value", parting("element", *at, [items(a), items(b)], names)),
             Part::Member(Collection::Hash, name) => match (items(a), items(b)) {
                 ([ours, _], [theirs, _]) if ours != theirs => {
@@ -184,6 +194,9 @@ impl Part {
                 _ => ("member", only(format!("field {}", shown(name)))),
             },
             Part::Member(_, name) if is_one_sided => ("member", only(format!("member {}", shown(name)))),
+            Part::Member(Collection::Set, name) => {
+                ("expiry", format!("member {} expires {}", shown(name), each(&moment)))
+            }
             Part::Member(_, name) => {
                 ("member", format!("member {} has the score {}", shown(name), each(&plain)))
             }
@@ -215,6 +228,17 @@ impl Part {
     }
 }
 
+/// The string in a reply of DUMP, unless it is longer than 64 MiB.
+pub fn dumped_string(reply: &Value) -> Option<Vec<u8>> {
+    let options = ReadOptions { max_string: 64 << 20, ..ReadOptions::with_limits(ValueLimits::with_seed(0)) };
+    match parse_payload(bytes(reply), &options).ok()? {
+        Stored::Int(number) => Some(number.to_string().into_bytes()),
+        Stored::Bytes(bytes) => Some(bytes),
+        Stored::Blob(blob) => Some(blob.read(0..blob.len()).into_owned()),
+        _ => None,
+    }
+}
+
 /// Adds the commands that read these members.
 pub fn ask_members(
     kind: Collection,
@@ -230,26 +254,28 @@ pub fn ask_members(
     };
     let mut words: Vec<&[u8]> = [command, key].into_iter().chain(names.iter().map(Vec::as_slice)).collect();
     push_both(questions, key, &words, Keep::VALUES);
-    if kind == Collection::Hash {
-        let count = names.len().to_string();
-        words.splice(..2, [b"HPEXPIRETIME", key, b"FIELDS", count.as_bytes()]);
-        for (questions, _) in questions.iter_mut().zip(rules.has_field_expiry).filter(|(_, has)| *has) {
-            questions.push(key, &words, Keep::VALUES);
-        }
+    let (command, token, sides): (&[u8], &[u8], _) = match kind {
+        Collection::Set => (b"SPEXPIRETIME", b"MEMBERS", rules.has_member_expiry),
+        Collection::SortedSet => return,
+        Collection::Hash => (b"HPEXPIRETIME", b"FIELDS", rules.has_field_expiry),
+    };
+    let count = names.len().to_string();
+    words.splice(..2, [command, key, token, count.as_bytes()]);
+    for (questions, _) in questions.iter_mut().zip(sides).filter(|(_, has)| *has) {
+        questions.push(key, &words, Keep::VALUES);
     }
 }
 
 /// The state of the member with index `at`, in one side's replies to [`ask_members`].
 pub fn member_at<'v>(kind: Collection, replies: &'v [Value], at: usize, rules: &Rules) -> Member<'v> {
+    let expiry = replies.get(1).and_then(|times| items(times).get(at)?.as_integer());
+    let expiry = rules.undeferred(expiry.unwrap_or(-1).max(-1));
     match (kind, items(&replies[0]).get(at)) {
         (_, None | Some(Value::Null)) | (Collection::Set, Some(Value::Integer(0))) => Member::Absent,
-        (Collection::Set, _) => Member::Present,
+        (Collection::Set, _) => Member::Present(expiry),
         // Programs write one score with different numbers of digits.
         (Collection::SortedSet, Some(score)) => Member::Score(text(score).parse().unwrap_or(f64::NAN)),
-        (Collection::Hash, Some(value)) => {
-            let expiry = replies.get(1).and_then(|times| items(times).get(at)?.as_integer());
-            Member::Field(value, rules.undeferred(expiry.unwrap_or(-1).max(-1)))
-        }
+        (Collection::Hash, Some(value)) => Member::Field(value, expiry),
     }
 }
 

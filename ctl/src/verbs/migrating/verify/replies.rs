@@ -135,11 +135,12 @@ pub fn bytes(value: &Value) -> &[u8] {
 }
 
 /// The first error among the replies that says nothing about the data. An error that only says that a key, a group or
-/// an expiry of fields does not exist, or that the key has another type by now, counts as an empty reply.
+/// an expiry of elements does not exist, or that the key has another type by now, counts as an empty reply.
 pub fn refusal(replies: &[Value]) -> Option<String> {
     let is_about_data = |reply: &Value| {
         ["WRONGTYPE", "NOGROUP", "no such key"].iter().any(|code| is_error(reply, code))
-            || is_error(reply, "unknown command") && is_error(reply, "HPEXPIRETIME")
+            || is_error(reply, "unknown command")
+                && (is_error(reply, "HPEXPIRETIME") || is_error(reply, "SPEXPIRETIME"))
     };
     let found = replies.iter().find(|reply| reply.error_text().is_some() && !is_about_data(reply));
     found.map(|reply| printable(&text(reply)))

@@ -50,6 +50,8 @@ pub struct Facts {
     pub lacks_usage: bool,
     /// No server has fields that expire.
     pub lacks_field_expiry: bool,
+    /// A server may have members of sets that expire.
+    pub has_member_expiry: bool,
     /// The servers' `stream-idmp-duration` and `stream-idmp-maxsize`, or else Redis's defaults.
     pub retentions: BTreeSet<Retention>,
     pub warnings: Vec<String>,
@@ -145,6 +147,12 @@ impl<'a> Source<'a> {
                     "{address} refuses CLIENT NO-TOUCH, so for its eviction by LRU or LFU each key counts as used."
                 ));
             }
+            if info.blessed_keys > 0 {
+                facts.warnings.push(format!(
+                    "BLESS protects {} keys of {address} from eviction. These marks are not compared.",
+                    info.blessed_keys
+                ));
+            }
             if info.master_link_status == Health::Bad {
                 facts.warnings.push(format!("{address} is a replica whose link to its master is down."));
             }
@@ -169,7 +177,13 @@ impl Facts {
 
     fn learn_commands(&mut self, link: &Link) -> Result {
         let key = format!("{POSITION_PREFIX}none");
-        let lines = ["PEXPIRETIME #", "DUMP #", "MEMORY USAGE #", "HPEXPIRETIME # FIELDS 1 f"];
+        let lines = [
+            "PEXPIRETIME #",
+            "DUMP #",
+            "MEMORY USAGE #",
+            "HPEXPIRETIME # FIELDS 1 f",
+            "SPEXPIRETIME # MEMBERS 1 m",
+        ];
         let replies = link.try_all(&lines.iter().map(|line| line.replace('#', &key)).collect())?;
         // A redirection, or a refusal of this key, shows that the command itself is allowed.
         let lacks = |reply: &Value| is_error(reply, "ERR") || is_error(reply, "to run the");
@@ -177,6 +191,7 @@ impl Facts {
         self.lacks_dump |= lacks(&replies[1]);
         self.lacks_usage |= lacks(&replies[2]);
         self.lacks_field_expiry &= is_error(&replies[3], "unknown command");
+        self.has_member_expiry |= !is_error(&replies[4], "unknown command");
         Ok(())
     }
 

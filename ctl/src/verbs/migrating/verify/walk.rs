@@ -10,7 +10,7 @@ use redoubt_admin::link::{items, named};
 use redoubt_wire::resp::value::Value;
 
 use super::Rules;
-use super::part::{Collection, Id, Part, ask_members, delivery, id_in, id_text, member_at};
+use super::part::{Collection, Id, Part, ask_members, delivery, dumped_string, id_in, id_text, member_at};
 use super::reader::{Pair, Questions, push_both};
 use super::replies::{Keep, bytes, is_hashed, refusal, size};
 use super::report::shown;
@@ -121,6 +121,7 @@ enum Step {
         at: usize,
         len: usize,
     },
+    Bits,
     Elements {
         at: usize,
     },
@@ -150,6 +151,7 @@ impl<'k> Walk<'k> {
         match &self.step {
             Step::Head | Step::Done => ELEMENT_BYTES,
             Step::Dump { bytes, .. } | Step::Bytes { len: bytes, .. } => *bytes,
+            Step::Bits => PIECE_BYTES,
             Step::Members(_, _, names) => names.len() * self.element_bytes,
             _ => self.count * self.element_bytes,
         }
@@ -169,6 +171,7 @@ impl<'k> Walk<'k> {
             }
             Step::Dump { .. } => push_both(questions, key, &[b"DUMP", key], Keep::PAYLOAD),
             &Step::Bytes { at, len } => Part::Bytes { at, len }.ask(key, rules, questions),
+            Step::Bits => Part::Bits.ask(key, rules, questions),
             &Step::Elements { at } => Part::Elements { at, count: self.count }.ask(key, rules, questions),
             Step::Scan(kind, cursors) => {
                 let command: &[u8] = match kind {
@@ -224,6 +227,13 @@ impl<'k> Walk<'k> {
                     return Step::Done;
                 }
                 if is_full[0] { Step::Bytes { at: at + len, len: PIECE_BYTES } } else { Step::Done }
+            }
+            Step::Bits if first.iter().any(|dump| **dump != Value::Null && dumped_string(dump).is_none()) => {
+                self.give_up("it is a roaring bitmap that is too large to compare".into())
+            }
+            Step::Bits => {
+                self.check(Part::Bits, BATCH_BYTES, replies, rules);
+                Step::Done
             }
             Step::Elements { at } => {
                 let (count, pieces) = (self.count, first.map(items));
@@ -288,6 +298,9 @@ impl<'k> Walk<'k> {
         }
         let Value::Bulk(kind) = Part::Type.read(replies[0], rules) else { return Step::Done };
         self.check(Part::Expiry, ELEMENT_BYTES, replies.map(|replies| &replies[1..]), rules);
+        if replies.iter().any(|replies| bytes(&replies[0]) == b"bitmap") {
+            return Step::Bits;
+        }
         let usage = replies.map(|replies| usize::try_from(replies.get(2)?.as_integer()?).ok());
         match usage[0].zip(usage[1]).map(|(a, b)| a.max(b)) {
             Some(bytes @ ..=SMALL_BYTES) => {
