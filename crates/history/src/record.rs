@@ -46,6 +46,15 @@ pub enum Event {
         /// A lower bound of the stall's length.
         duration_ms: u64,
     },
+    /// One command kept a node's other clients waiting for as long as a stall.
+    SlowCommand {
+        /// The command's name. Its arguments are left out, since they may be secret.
+        command: String,
+        /// The address of its client.
+        client: String,
+        /// The time that it took.
+        duration_ms: u64,
+    },
     /// The virtual IP was silent for a while, and then answered on the same host again. Each Sentinel records that.
     VipOutage {
         /// The Sentinels' name for the master.
@@ -249,6 +258,7 @@ impl Record {
                 let Failover { master, from, to, vip_obstacle, .. } = &mut **failover;
                 [master, from, to].into_iter().chain(vip_obstacle).collect()
             }
+            Event::SlowCommand { command, client, .. } => vec![command, client],
             Event::FullSync { replica: text, .. }
             | Event::Copied { master: text, .. }
             | Event::KeysDiffer { master: text, .. } => vec![text],
@@ -316,9 +326,10 @@ mod tests {
             include_str!("../tests/stored/vip/sentinel.conf.history"),
             include_str!("../tests/stored/vip/outage.history"),
             include_str!("../tests/stored/vip/moved.history"),
-            include_str!("../tests/stored/silent/dump.rdb.history")
+            include_str!("../tests/stored/silent/dump.rdb.history"),
+            include_str!("../tests/stored/slow/dump.rdb.history")
         );
-        assert_eq!(stored.lines().count(), 13);
+        assert_eq!(stored.lines().count(), 14);
         for line in stored.lines() {
             assert_eq!(Record::parse(line.as_bytes()).map(|record| record.line()).as_deref(), Some(line));
             assert!((0..line.len()).all(|end| Record::parse(&line.as_bytes()[..end]).is_none()), "{line}");

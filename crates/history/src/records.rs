@@ -29,7 +29,7 @@ fn kind(record: &Record) -> Kind {
     match record.event {
         Event::Failover(_) | Event::SlotsLost { .. } => Kind::Failover,
         Event::Start { .. } | Event::Stop => Kind::Run,
-        Event::Stall { .. } | Event::VipOutage { .. } => Kind::Stall,
+        Event::Stall { .. } | Event::SlowCommand { .. } | Event::VipOutage { .. } => Kind::Stall,
         Event::FullSync { .. } | Event::Copied { .. } | Event::KeysDiffer { .. } => Kind::Sync,
         Event::Damaged { .. } => Kind::Damage,
         Event::Backup { .. } => Kind::Backup,

@@ -34,6 +34,7 @@ pub fn title(entry: &Entry) -> &'static str {
         Event::Start { last_run: LastRun::Unclean, .. } => "Restart after a crash",
         Event::Stop => "Stop",
         Event::Stall { .. } => "Stall",
+        Event::SlowCommand { .. } => "Slow command",
         Event::VipOutage { .. } => "Outage of the virtual IP",
         Event::VipMoved { .. } => "Move of the virtual IP",
         Event::Damaged { .. } => "Damaged file",

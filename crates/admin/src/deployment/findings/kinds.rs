@@ -27,6 +27,7 @@ const IN_BOTH_MODES: &[Kind] = &[
     ("files-damaged", &[Risk], "A member has [found its files damaged](troubleshooting.md#a-disk-may-need-replacing), so its disk may need replacing."),
     ("memory-full", &[Outage], "A master that cannot evict is over its `maxmemory`."),
     ("memory-near-limit", &[Risk], "A master that cannot evict is at 90% of `maxmemory`."),
+    ("client-reads-slowly", &[Risk], "A client has 64 MiB of replies that it has not read. They take the node's memory."),
     ("clients-near-limit", &[Outage, Risk], "A member has reached 90% of `maxclients`. At 100% on a master, this is an outage."),
     ("certificate-expires", &[Degraded, Risk], "A certificate has expired, or has less than 30 days left."),
     ("certificate-lacks-address", &[Risk], "A member's certificate does not list its address or the virtual IP."),

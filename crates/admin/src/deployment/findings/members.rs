@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use indicatif::HumanBytes;
+
 use super::Gravity::{Degraded, Outage, Risk};
 use super::{Act, Finding, Fix, Found, listed};
 use crate::deployment::maintenance::span;
@@ -9,6 +11,8 @@ use crate::deployment::{Absence, Deployment, Member, Node};
 use crate::link::info::{CLOCK_TOLERANCE_MS, Health};
 use crate::terminal::joined;
 
+/// The unread replies from which a client is reported.
+const MANY_UNREAD_BYTES: u64 = 64 << 20;
 const DAY_SECS: i64 = 86_400;
 /// The time that an operator gets for renewing a certificate.
 const CERTIFICATE_WARNING_DAYS: i64 = 30;
@@ -196,6 +200,17 @@ fn judge_member(deployment: &Deployment, member: &Member, kind: &str, found: &mu
             text,
             "Raise `maxclients`, or find the leak with CLIENT LIST.",
         );
+    }
+    if info.slowest_reader_unread_bytes >= MANY_UNREAD_BYTES {
+        let (id, unread) = (info.slowest_reader_id, HumanBytes(info.slowest_reader_unread_bytes));
+        let text = format!(
+            "The client {} has not read {unread} of replies from {member}.",
+            info.slowest_reader_addr
+        );
+        let fix = format!(
+            "Let it read them, or ask for less. CLIENT LIST ID {id} shows more, and CLIENT KILL ID {id} closes it."
+        );
+        found.add(Risk, "client-reads-slowly", [member], text, fix);
     }
     judge_certificates(member, kind, found);
 }

@@ -235,3 +235,16 @@ fn a_set_that_a_switchover_has_raised_is_lowered_and_not_declared() {
     }
     assert_eq!(first_acts(&deployment), [Act::run(["switchover", "--to", "a:7000"])]);
 }
+
+#[test]
+fn a_client_with_many_unread_replies_is_named() {
+    for (bytes, is_found) in [(100 << 20, true), (10 << 20, false)] {
+        let mut deployment = under_sentinels("abc", "abc");
+        let lines = format!(
+            "\nslowest_reader_id:7\nslowest_reader_addr:app:4711\nslowest_reader_unread_bytes:{bytes}"
+        );
+        deployment.nodes[1].member.info.read(&lines);
+        let found = deployment.findings().into_iter().find(|finding| finding.name == "client-reads-slowly");
+        assert_eq!(found.is_some_and(|it| it.text.contains("app:4711 has not read 100.00 MiB")), is_found);
+    }
+}

@@ -31,8 +31,8 @@ const CLOCK_SLACK_MS: u64 = 1000;
 
 const WORDS: &str = "\
 Words in --json, and in the replies to HISTORY and SENTINEL HISTORY:
-  events                 failover, start, stop, stall, vip-outage, full-sync (on the master), copied (on the replica),
-                         and those that redoubtctl records: backup, set-raised, slots-lost, vip-moved
+  events                 failover, start, stop, stall, slow-command, vip-outage, full-sync (on the master), copied (on
+                         the replica), and those that redoubtctl records: backup, set-raised, slots-lost, vip-moved
   previous process       clean, unclean or unknown: how it ended before a start
   causes of a failover   down, refused (the master's host refused connections), restarted (with data loss), sick,
                          power-cut, shutdown, switchover, and the commands forced, takeover and accept-loss

@@ -38,6 +38,9 @@ pub fn details(event: &Event) -> String {
         }
         Event::Stop => "stopped on request".into(),
         Event::Stall { duration_ms } => format!("stood still for at least {}", duration(*duration_ms)),
+        Event::SlowCommand { command, client, duration_ms } => {
+            format!("kept other clients waiting for {} with {command} from {client}", duration(*duration_ms))
+        }
         Event::VipOutage { duration_ms, .. } => {
             format!(
                 "did not answer at the virtual IP for about {}; its agent's log says why",
