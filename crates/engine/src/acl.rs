@@ -246,25 +246,18 @@ impl Engine {
     /// Hands a user's new rules to the sessions that have the old ones. Closes clients subscribed to a channel that the
     /// user may no longer use.
     pub(super) fn user_changed(&mut self, running: Option<&mut Session>, change: &Change) {
-        let listeners_stay = change.keeps_channels();
-        let mut lost = Vec::new();
-        let visit = |session: &mut Session| {
+        if let Some(session) = running {
             if session.user().name() == change.now.name() {
                 session.become_user(change.now.clone());
             }
-            !listeners_stay && !may_go_on_listening(session, &change.now)
-        };
-        if let Some(session) = running
-            && visit(session)
-        {
-            session.close_asap = true;
+            session.close_asap |= !change.keeps_channels() && !may_go_on_listening(session, &change.now);
         }
-        self.clients.sessions.change_all(|session| {
-            if visit(session) {
-                lost.push(session.id);
-            }
-        });
-        lost.into_iter().for_each(|client| self.kill(client));
+        self.clients.sessions.renew_user(&change.now);
+        if !change.keeps_channels() {
+            let lost =
+                self.clients.sessions.iter().filter(|session| !may_go_on_listening(session, &change.now));
+            Vec::from_iter(lost.map(|session| session.id)).into_iter().for_each(|client| self.kill(client));
+        }
     }
 
     /// Closes the clients of deleted users, which `is_gone` knows by name. The running client still gets its reply.

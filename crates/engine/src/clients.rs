@@ -5,11 +5,15 @@
 //!
 //! INFO must not visit every session, so the registry keeps a [`Census`]. A session is added to it when it is put in,
 //! and subtracted when it is taken out or borrowed mutably.
+//!
+//! Neither must ACL SETUSER. The registry notes a user's new rules, and a session gets them when it is next taken out, which
+//! it is for every command.
 
 use std::collections::{BTreeSet, HashMap, btree_set};
 use std::sync::Arc;
 
 use redoubt_values::steps::{Counted, step};
+use redoubt_wire::acl::User;
 
 use super::Engine;
 use super::session::{Class, ClientId, Session};
@@ -32,15 +36,41 @@ pub struct Sessions {
     census: Census,
     /// The session that [`Sessions::get_mut`] gave out last, and that may have changed since.
     lent: Option<ClientId>,
+    renewals: Renewals,
     /// The peak input and output buffer sizes of the previous period.
     earlier_peaks: (usize, usize),
     period_began_ms: u64,
+    /// The ordinary client that had the most unread replies when the period began.
+    slowest_reader: Option<ClientId>,
     /// Bytes of buffers whose clients were evicted, and which their connections have yet to free. The driver keeps it up to date.
     pub leaving_bytes: usize,
     /// Bytes that clients hold which are owed their replies (`room.rs`). The driver keeps it up to date.
     pub owed_bytes: usize,
     /// Bytes of spare buffers that are kept for the next client. The driver updates this count.
     pub spare_bytes: usize,
+}
+
+/// The new rules of users, which sessions in the registry may still lack.
+#[derive(Debug, Default)]
+struct Renewals {
+    /// The number of changes so far.
+    count: u64,
+    /// The latest version of each changed user by its name, with the number of that change.
+    latest: HashMap<Arc<[u8]>, (u64, Arc<User>), ahash::RandomState>,
+}
+
+impl Renewals {
+    /// Gives a session the rules that its user has got since it was put into the registry.
+    #[inline]
+    fn apply(&self, session: &mut Session) {
+        let seen = std::mem::replace(&mut session.renewals_seen, self.count);
+        if seen != self.count
+            && let Some((number, user)) = self.latest.get(session.user().name())
+            && *number > seen
+        {
+            session.become_user(user.clone());
+        }
+    }
 }
 
 /// INFO's totals over all clients.
@@ -116,7 +146,8 @@ impl Sessions {
     }
 
     /// Adds a session, or puts one back after its batch.
-    pub fn put(&mut self, session: Box<Session>) {
+    pub fn put(&mut self, mut session: Box<Session>) {
+        session.renewals_seen = self.renewals.count;
         self.census.add(&session);
         self.sessions.insert(session.id, session);
     }
@@ -124,7 +155,16 @@ impl Sessions {
     /// Removes a session from the registry, for its batch or permanently.
     pub fn take(&mut self, id: ClientId) -> Option<Box<Session>> {
         self.count_lent();
-        self.sessions.remove(&id).inspect(|session| self.census.subtract(session))
+        let mut session = self.sessions.remove(&id)?;
+        self.census.subtract(&session);
+        self.renewals.apply(&mut session);
+        Some(session)
+    }
+
+    /// Gives a user's new rules to its sessions in the registry, before their next commands.
+    pub fn renew_user(&mut self, user: &Arc<User>) {
+        self.renewals.count += 1;
+        self.renewals.latest.insert(user.name().clone(), (self.renewals.count, user.clone()));
     }
 
     /// The session with this id.
@@ -137,6 +177,7 @@ impl Sessions {
         self.count_lent();
         let session = self.sessions.get_mut(&id)?;
         self.census.subtract(session);
+        self.renewals.apply(session);
         self.lent = Some(id);
         Some(session)
     }
@@ -165,10 +206,23 @@ impl Sessions {
     pub fn age_peaks(&mut self, now_ms: u64) {
         if now_ms.saturating_sub(self.period_began_ms) >= PEAK_PERIOD_MS {
             let mut census = Census::default();
-            self.iter().for_each(|session| census.add(session));
+            // This pass over all sessions also lets go of the changed users.
+            for session in self.sessions.values_mut() {
+                self.renewals.apply(session);
+                census.add(session);
+            }
+            self.renewals.latest.clear();
+            let ordinary = self.iter().filter(|session| session.class == Class::Normal);
+            self.slowest_reader =
+                ordinary.max_by_key(|session| session.buffers.output).map(|session| session.id);
             self.earlier_peaks = (self.census.peak_input, self.census.peak_output);
             (self.census, self.lent, self.period_began_ms) = (census, None, now_ms);
         }
+    }
+
+    /// The ordinary client that had the most unread replies a few seconds ago, if it is still there.
+    pub fn slowest_reader(&self) -> Option<&Session> {
+        self.get(self.slowest_reader?)
     }
 
     /// All sessions in the registry, ordered by id.
@@ -181,16 +235,6 @@ impl Sessions {
     /// All sessions in the registry, in no order.
     pub fn iter(&self) -> impl Iterator<Item = &Session> {
         self.sessions.values().inspect(|_| step()).map(|s| &**s)
-    }
-
-    /// Calls `change` on all sessions in the registry, in no order.
-    pub fn change_all(&mut self, mut change: impl FnMut(&mut Session)) {
-        self.count_lent();
-        for session in self.sessions.values_mut() {
-            self.census.subtract(session);
-            change(session);
-            self.census.add(session);
-        }
     }
 
     /// How many sessions the registry holds.
@@ -301,7 +345,9 @@ mod tests {
         let (mut h, clients) = crowd(5, "SUBSCRIBE a {}");
         h.run_as(clients[0], "RESET");
         h.run_as(clients[0], "BLPOP k 10");
-        h.engine.clients.sessions.change_all(|session| session.buffers.input += 7);
+        for id in Vec::from_iter(h.engine.clients.sessions.iter().map(|session| session.id)) {
+            h.engine.clients.sessions.get_mut(id).expect("it is connected").buffers.input += 7;
+        }
         h.engine.clients.sessions.get_mut(clients[1]).expect("it is connected").blocked = true;
         h.engine.disconnect(clients[1]);
         h.engine.clients.sessions.get_mut(clients[2]).expect("it is connected").class = Class::Replica;
@@ -355,5 +401,23 @@ mod tests {
             let (mut h, _) = crowd(count, "WATCH a");
             steps_of(|| (0..count).for_each(|_| drop(h.run("INCR a"))))
         });
+    }
+
+    #[test]
+    fn info_names_the_client_with_the_most_unread_replies_until_it_reads_them() {
+        let mut h = Harness::new();
+        let (slow, slower) = (h.connect(), h.connect());
+        let set_unread = |h: &mut Harness, client, bytes| {
+            h.engine.clients.sessions.get_mut(client).expect("it is connected").buffers.output = bytes;
+        };
+        set_unread(&mut h, slow, 2 << 20);
+        set_unread(&mut h, slower, 3 << 20);
+        h.engine.clients.sessions.age_peaks(PEAK_PERIOD_MS);
+        let named = format!(
+            "id:{slower}\r\nslowest_reader_addr:127.0.0.1:50002\r\nslowest_reader_unread_bytes:3145728"
+        );
+        assert!(h.run("INFO clients").contains(&named));
+        set_unread(&mut h, slower, 0);
+        assert!(!h.run("INFO clients").contains("slowest_reader"));
     }
 }

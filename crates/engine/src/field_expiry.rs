@@ -17,6 +17,9 @@ impl Engine {
         let now_ms = self.running.field_clock_ms();
         let Some(mut object) = self.dataset.keyspace.open(db, key) else { return };
         let Ok(hash) = as_hash_mut(&mut object) else { return };
+        if !hash.has_expired(now_ms) {
+            return;
+        }
         let fields = fields.iter().map(AsRef::as_ref);
         let deleted: Vec<&[u8]> =
             fields.filter(|field| hash.is_expired(field, now_ms) && hash.remove(field)).collect();

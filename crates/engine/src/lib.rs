@@ -41,6 +41,7 @@ mod field_expiry;
 mod gates;
 mod health;
 pub mod holds;
+mod hot_keys;
 pub mod insync;
 pub mod key_index;
 pub mod latency_monitor;

@@ -197,6 +197,10 @@ pub struct Figures {
     pub(crate) latency: LatencyMonitor,
     /// The node's history. The driver adds to it, and the engine only shows it.
     pub history: Journal,
+    /// The latest run of HOTKEYS START.
+    pub(crate) hot_keys: Option<Box<crate::hot_keys::HotKeys>>,
+    /// The last command that took as long as a stall. The driver takes it for the history.
+    pub slow_command: Option<redoubt_history::Event>,
 }
 
 impl Default for Figures {
@@ -207,6 +211,8 @@ impl Default for Figures {
             command_logs: CommandLogs::default(),
             latency: LatencyMonitor::new(),
             history: Journal::default(),
+            hot_keys: None,
+            slow_command: None,
         }
     }
 }

@@ -68,6 +68,8 @@ pub struct Session {
     user: Arc<User>,
     /// The client's commands need no check against its user's rules.
     unrestricted: bool,
+    /// The number of changes to users that the registry had noted when the session's rules were last current.
+    pub(super) renewals_seen: u64,
     /// The name from CLIENT SETNAME.
     pub name: Arc<[u8]>,
     /// The client library named by CLIENT SETINFO, which most clients never send.
@@ -177,6 +179,7 @@ impl Session {
             has_logged_in: false,
             admission: Admission::Regular,
             is_tls: false,
+            renewals_seen: 0,
             unrestricted: user.is_unrestricted(),
             user,
             name: Arc::default(),
@@ -222,7 +225,7 @@ impl Session {
         }
     }
 
-    /// The user that the client is logged in as, with the current rules.
+    /// The user that the client is logged in as. Its rules are current while the client runs a command.
     pub fn user(&self) -> &Arc<User> {
         &self.user
     }

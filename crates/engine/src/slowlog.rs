@@ -5,6 +5,8 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use redoubt_history::{Event, STALL_MS};
+
 use super::commands::Command;
 use super::commands::spec::Flags;
 use super::config::Config;
@@ -94,7 +96,7 @@ impl CommandLogs {
 }
 
 /// The size of a command in RESP, in bytes.
-fn request_bytes(args: &[&[u8]]) -> usize {
+pub(crate) fn request_bytes(args: &[&[u8]]) -> usize {
     let header = |number: usize| itoa::Buffer::new().format(number).len() + 3;
     header(args.len()) + args.iter().map(|arg| header(arg.len()) + arg.len() + 2).sum::<usize>()
 }
@@ -135,6 +137,7 @@ impl Engine {
             || reaches(Measure::Request, most_request_bytes as u64)
             || reaches(Measure::Reply, reply_bytes as u64)
             || self.is_latency(us / 1000)
+            || us >= STALL_MS * 1000
         {
             self.add_to_logs(session, command, args, us, reply_bytes);
         }
@@ -149,6 +152,11 @@ impl Engine {
         us: u64,
         reply_bytes: usize,
     ) {
+        if us >= STALL_MS * 1000 {
+            let (command, client) =
+                (command.full_name.to_uppercase().replace('|', " "), session.addr.to_string());
+            self.figures.slow_command = Some(Event::SlowCommand { command, client, duration_ms: us / 1000 });
+        }
         let event = if command.has(Flags::FAST) { LatencyEvent::FastCommand } else { LatencyEvent::Command };
         self.sample_latency(event, us / 1000);
         if command.has(Flags::SKIP_SLOWLOG) {

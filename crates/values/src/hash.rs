@@ -268,7 +268,16 @@ impl Hash {
         rng: &mut (impl Rng + ?Sized),
     ) -> impl Iterator<Item = (Entry<'_>, Entry<'_>)> {
         let ranks = rand::seq::index::sample(rng, self.len(), count.min(self.len()));
-        ranks.into_iter().filter_map(|rank| self.pair_at(rank))
+        let by_rank = self.by_rank(ranks.len());
+        ranks.into_iter().filter_map(by_rank)
+    }
+
+    /// Finds the field and the value of a rank in the order of [`Self::iter`], for this many lookups.
+    pub fn by_rank<'a>(&'a self, lookups: usize) -> impl Fn(usize) -> Option<(Entry<'a>, Entry<'a>)> {
+        let packed = if let Repr::Packed(pack) = self.repr() { Some(pack.getter(2 * lookups)) } else { None };
+        move |rank| {
+            packed.as_ref().map_or_else(|| self.pair_at(rank), |get| get(2 * rank).zip(get(2 * rank + 1)))
+        }
     }
 
     /// Calls `visit` with at least `count` fields and their values from `cursor` on, as far as there are any, and

@@ -237,7 +237,29 @@ impl Set {
         rng: &mut (impl Rng + ?Sized),
     ) -> impl Iterator<Item = Entry<'_>> {
         let ranks = rand::seq::index::sample(rng, self.len(), count.min(self.len()));
-        ranks.into_iter().filter_map(|rank| self.member_at(rank))
+        let by_rank = self.by_rank(ranks.len());
+        ranks.into_iter().filter_map(by_rank)
+    }
+
+    /// Finds the member of a rank in the order of [`Self::iter`], for this many lookups.
+    pub fn by_rank<'a>(&'a self, lookups: usize) -> impl Fn(usize) -> Option<Entry<'a>> {
+        let packed = self.as_listpack().map(|pack| pack.getter(lookups));
+        move |rank| packed.as_ref().map_or_else(|| self.member_at(rank), |get| get(rank))
+    }
+
+    /// A table of `count` different members drawn uniformly. `None` if this set is no table.
+    pub fn random_subtable(
+        &self,
+        count: usize,
+        rng: &mut (impl Rng + ?Sized),
+        limits: &SetLimits,
+    ) -> Option<Set> {
+        let Table(_) = self.repr.get() else { return None };
+        let mut subset = table(limits);
+        for member in self.random_distinct(count, rng) {
+            member.with_bytes(|member| subset.insert(member, &[]));
+        }
+        Some(Set { repr: OneOf::second(subset) })
     }
 
     /// Takes out `count` different members drawn uniformly, or all of them if there are no more.

@@ -5,10 +5,12 @@ use std::sync::{LazyLock, OnceLock};
 
 use nix::sys::resource::{UsageWho, getrusage};
 use nix::sys::time::TimeVal;
+use parking_lot::Mutex;
 use redoubt_engine::facts::{Cpu, Memory, Process};
-use redoubt_values::memory;
+use redoubt_values::memory::{self, AllocatorFigures};
 use redoubt_wire::rates::RateMeter;
 
+use crate::clock;
 use crate::shared::Core;
 
 /// Memory in use before the first client came.
@@ -71,12 +73,29 @@ pub fn process(
     }
 }
 
-/// The current memory figures.
-pub fn memory_now() -> Memory {
-    let page = page_size();
+/// The age at which the figures of the system and the allocator are read again, in ms. Redis samples them as often.
+const SAMPLE_MS: u64 = 100;
+
+/// The process's physical memory and the allocator's figures. Reading them costs many times as much as the rest of INFO.
+fn sampled_memory() -> (usize, AllocatorFigures) {
+    static LAST: Mutex<Option<(u64, usize, AllocatorFigures)>> = Mutex::new(None);
+    let (mut last, now_ms) = (LAST.lock(), clock::monotonic_ms());
+    if let Some((read_ms, rss, figures)) = *last
+        && now_ms < read_ms + SAMPLE_MS
+    {
+        return (rss, figures);
+    }
     let statm = std::fs::read_to_string("/proc/self/statm").unwrap_or_default();
-    let rss = statm.split(' ').nth(1).and_then(|pages| pages.parse::<usize>().ok()).unwrap_or(0) * page;
+    let rss =
+        statm.split(' ').nth(1).and_then(|pages| pages.parse::<usize>().ok()).unwrap_or(0) * page_size();
     let figures = memory::allocator_figures().unwrap_or_default();
+    *last = Some((now_ms, rss, figures));
+    (rss, figures)
+}
+
+/// The memory figures. The program's own count is current.
+pub fn memory_now() -> Memory {
+    let (rss, figures) = sampled_memory();
     memory::flush();
     let used = memory::used();
     Memory {

@@ -28,10 +28,13 @@ pub async fn watch(shared: Arc<Shared>, mut alarm: Alarm) {
     let mut last = Instant::now();
     loop {
         alarm.tick(INTERVAL).await;
-        let core = shared.lock();
-        let (engine, now) = (&core.engine, Instant::now());
+        let mut core = shared.lock();
+        let (engine, now) = (&mut core.engine, Instant::now());
         let late = (now - std::mem::replace(&mut last, now)).saturating_sub(INTERVAL);
         let duration_ms = late.as_millis() as u64;
+        if let Some(command) = engine.figures.slow_command.take() {
+            engine.figures.history.add(command);
+        }
         if duration_ms >= STALL_MS {
             engine.figures.history.add(Event::Stall { duration_ms });
         }

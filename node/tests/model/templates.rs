@@ -71,6 +71,8 @@ pub const TYPES: &[Type] = &[
             "LMPOP 2 key key LEFT|RIGHT COUNT index x|||",
             "SORT key ALPHA DESC LIMIT 1 5",
             "SORT key ALPHA GET # GET hash:*->a",
+            "SORT key BY nosort LIMIT index index ASC|DESC",
+            "SORT key ALPHA ASC|DESC LIMIT index index",
         ],
     },
     Type {
@@ -88,6 +90,8 @@ pub const TYPES: &[Type] = &[
             "SUNION key key",
             "SINTER key key",
             "SDIFF key key key",
+            "SDIFF|SINTER key key key key key",
+            "SORT key BY nosort STORE list:0",
             "SINTERCARD 2 key key LIMIT 2",
             "SUNIONSTORE key key key",
             "SINTERSTORE key key key",
@@ -135,6 +139,8 @@ pub const TYPES: &[Type] = &[
             "ZCARD key",
             "ZCOUNT key 0x1p-80|-0x1.8p1 float",
             "SORT key ALPHA DESC LIMIT 0 4",
+            "SORT key BY nosort LIMIT index index ASC|DESC",
+            "ZDIFF 4 key key set:0 key WITHSCORES",
         ],
     },
     Type {
@@ -204,6 +210,9 @@ pub const OF_REDIS_8: &[Type] = &[
             "INCREX key BYINT|BYFLOAT|UBOUND|PERSIST|ENX 5| SATURATE|ENX|LBOUND|BYINT|PERSIST 3||",
             "BITOP DIFF|DIFF1|ANDOR|ONE key key key| key|",
             "SETRANGE key 0|3|40000 el",
+            "HOTKEYS START METRICS|x 1|2|3 CPU|NET|x CPU|NET| COUNT|DURATION|SAMPLE|SLOTS|x 0|-1|x",
+            "HOTKEYS START METRICS 1 NET COUNT 64 ; HOTKEYS START x ; HOTKEYS RESET|STOP ; HOTKEYS STOP ; HOTKEYS RESET ; \
+             HOTKEYS GET",
             "BITCOUNT key 0|-1|-9|x 1|-2|-20|x| BIT|BYTE|bits|| x|||||",
             "BITPOS key 0|1|2 0|-1|x 1|-2|x| BIT|BYTE|bits|| x|||||",
         ],

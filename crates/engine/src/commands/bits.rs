@@ -21,11 +21,15 @@ use crate::error::{CommandError, Handled, SYNTAX};
 
 /// This file's rows of the command table: each command's spec and handler.
 pub const ROWS: &[Row] = &[
+    (&table::BITCONVERT, bitconvert),
     (&table::BITCOUNT, bitcount),
     (&table::BITFIELD, |cx, args, reply| field::bitfield(cx, args, false, reply)),
     (&table::BITFIELD_RO, |cx, args, reply| field::bitfield(cx, args, true, reply)),
     (&table::BITOP, combine::bitop),
     (&table::BITPOS, bitpos),
+    (&table::BITROAROP, |cx, args, reply| {
+        combine::bitop(cx, &[&[&b"BITOP"[..]], &args[1..]].concat(), reply)
+    }),
     (&table::GETBIT, getbit),
     (&table::SETBIT, setbit),
 ];
@@ -34,6 +38,20 @@ const BAD_OFFSET: CommandError =
     CommandError(std::borrow::Cow::Borrowed("ERR bit offset is not an integer or out of range"));
 const BAD_BIT: CommandError =
     CommandError(std::borrow::Cow::Borrowed("ERR bit is not an integer or out of range"));
+
+/// BITCONVERT key. A bitmap is always a string here, so only a missing key changes.
+fn bitconvert(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
+    let key = args[1];
+    if cx.exists_for_write(key) {
+        cx.peek(key).map(Text::of).transpose()?;
+    } else {
+        cx.put(Object::new_raw_string(key, b"", None));
+        cx.commit(key, KeyspaceEvents::STRING, "set");
+        cx.effect(&[b"SET", key, b""]);
+    }
+    reply.ok();
+    Ok(())
+}
 
 /// Parses a bit offset and multiplies it by `width`. The result must lie within the maximum string length.
 fn offset(cx: &Cx<'_>, arg: &[u8], width: u64) -> Result<u64, CommandError> {

@@ -4,7 +4,7 @@
 //! let cursor = cursor(args[2])?;                        // faults of the cursor come first,
 //! let Some(set) = … else { return empty(reply) };       // then the key,
 //! let scan = Scan::parse(&args[3..])?;                  // and then the options
-//! scan.answer(reply, |scan, reply| set.scan(cursor, scan.count, |member| scan.visit(member, &[], reply)))
+//! scan.answer(reply, |scan, reply| set.scan(cursor, scan.count, |member| scan.visit(member, reply)))
 //! ```
 
 use redoubt_values::Entry;
@@ -75,15 +75,22 @@ impl<'a> Scan<'a> {
         Ok((Scan::parse(&others)?, others.len() == options.len()))
     }
 
-    /// Adds an element and its associated values to the reply, if it matches the pattern.
-    pub fn visit(&mut self, element: Entry<'_>, others: &[Entry<'_>], reply: &mut Reply) {
-        let wanted = self
-            .pattern
-            .is_none_or(|pattern| element.with_bytes(|element| glob_match(pattern, element, false)));
-        if wanted {
-            reply_entry(element, reply);
-            others.iter().for_each(|other| reply_entry(*other, reply));
-            self.written += 1 + others.len();
+    /// Whether an element matches the pattern.
+    pub fn wants(&self, element: Entry<'_>) -> bool {
+        self.pattern.is_none_or(|pattern| element.with_bytes(|element| glob_match(pattern, element, false)))
+    }
+
+    /// Adds an element and its associated values to the reply.
+    pub fn add(&mut self, element: Entry<'_>, others: &[Entry<'_>], reply: &mut Reply) {
+        reply_entry(element, reply);
+        others.iter().for_each(|other| reply_entry(*other, reply));
+        self.written += 1 + others.len();
+    }
+
+    /// Adds an element without values to the reply, if it matches the pattern.
+    pub fn visit(&mut self, element: Entry<'_>, reply: &mut Reply) {
+        if self.wants(element) {
+            self.add(element, &[], reply);
         }
     }
 

@@ -152,6 +152,11 @@ impl<'e> Cx<'e> {
         if budget.is_limited() { budget.to_pop(reply, self.in_script()) } else { budget }
     }
 
+    /// Whether effects are kept, for replicas, a file or a moving slot.
+    pub(crate) fn has_readers_of_effects(&self) -> bool {
+        self.engine.effects.wanted()
+    }
+
     /// Runs one step of `work`, which is to answer in `reply`. Returns whether it needs another.
     pub(crate) fn advance(&self, work: &mut Work, reply: &Reply) -> bool {
         work.turn(self.engine, reply.room())

@@ -1,5 +1,6 @@
-//! SLOWLOG, COMMANDLOG, LATENCY and HISTORY: reports on slow and large commands, and on the node's past.
+//! SLOWLOG, COMMANDLOG, LATENCY, HOTKEYS and HISTORY: reports on slow and large commands, on busy keys, and on the node's past.
 
+mod hot_keys;
 mod latency;
 
 use redoubt_wire::resp::reply::Reply;
@@ -17,6 +18,12 @@ pub const ROWS: &[Row] = &[
     (&table::COMMANDLOG_LEN, |cx, args, reply| log_len(cx, measure(args[2])?, reply)),
     (&table::COMMANDLOG_RESET, |cx, args, reply| log_reset(cx, measure(args[2])?, reply)),
     (&table::HISTORY, history),
+    (&table::HOTKEYS, container),
+    (&table::HOTKEYS_GET, hot_keys::get),
+    (&table::HOTKEYS_HELP, |_, args, reply| help(args, hot_keys::HELP, reply)),
+    (&table::HOTKEYS_RESET, hot_keys::reset),
+    (&table::HOTKEYS_START, hot_keys::start),
+    (&table::HOTKEYS_STOP, hot_keys::stop),
     (&table::LATENCY, container),
     (&table::LATENCY_DOCTOR, latency::doctor),
     (&table::LATENCY_GRAPH, latency::graph),
@@ -219,5 +226,17 @@ mod tests {
         let mut h = Harness::new();
         h.run("DEBUG SLEEP 0.2");
         assert!(h.run("SLOWLOG GET").contains(":200000\r\n*3\r\n$5\r\nDEBUG\r\n"));
+    }
+
+    #[test]
+    fn a_command_as_long_as_a_stall_is_noted_for_the_history_even_without_a_slow_log() {
+        let mut h = Harness::new();
+        h.run("CONFIG SET slowlog-log-slower-than -1");
+        h.run("DEBUG SLEEP 0.4");
+        assert_eq!(h.engine.figures.slow_command, None);
+        h.run("DEBUG SLEEP 0.6");
+        let (command, client) = ("DEBUG".into(), "127.0.0.1:50001".into());
+        let noted = redoubt_history::Event::SlowCommand { command, client, duration_ms: 600 };
+        assert_eq!(h.engine.figures.slow_command, Some(noted));
     }
 }

@@ -154,6 +154,8 @@ fn scan(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     // Buckets of a sparse table yield few keys, so visit at most ten times COUNT of them, as in Redis.
     let mut buckets = count.saturating_mul(10);
     let mut visited = 0;
+    let positions = filter.positions(cx.keyspace().table(db));
+    cursor = cursor.reverse_bits().max(*positions.start()).reverse_bits();
     loop {
         cursor = cx.keyspace().table(db).scan(cursor, |object| {
             visited += 1;
@@ -166,6 +168,9 @@ fn scan(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
                 found.push(object.key().to_vec());
             }
         });
+        if !positions.contains(&cursor.reverse_bits()) {
+            cursor = 0;
+        }
         buckets -= 1;
         if cursor == 0 || buckets == 0 || visited >= count {
             break;

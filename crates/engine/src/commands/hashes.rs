@@ -12,7 +12,7 @@ use super::args::{self, Expire, is};
 use super::collection_scan::{Scan, cursor, empty};
 use super::lists::reply_entry;
 use super::long_double::LongDouble;
-use super::random::{Draws, repeat};
+use super::random::{Draws, draw, repeat};
 use super::work::READ_AT_ONCE;
 use super::{Cx, Row, table};
 use crate::config::KeyspaceEvents;
@@ -99,7 +99,7 @@ fn read_fields(cx: &mut Cx<'_>, args: &[&[u8]], mut tell: impl FnMut(Option<Entr
     let (key, fields, now_ms) = (args[1], &args[2..], cx.field_clock_ms());
     let hash = cx.read(key).map(as_hash).transpose()?;
     fields.iter().for_each(|field| tell(hash.and_then(|hash| hash.get_live(field, now_ms))));
-    if hash.and_then(Hash::next_expiry_ms).is_some_and(|at_ms| at_ms < now_ms) && cx.may_expire() {
+    if hash.is_some_and(|hash| hash.has_expired(now_ms)) && cx.may_expire() {
         cx.expire_fields(key, fields);
     }
     Ok(())
@@ -334,9 +334,7 @@ fn hrandfield(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
                 hash.random_distinct(count, &mut rng).for_each(|pair| write(pair, reply));
             }
             Draws::Repeated(_) => {
-                repeat(count, start, reply, |reply| {
-                    hash.random(&mut rng).into_iter().for_each(|pair| write(pair, reply));
-                });
+                repeat(count, start, reply, draw(hash.len(), hash.by_rank(count), rng, write));
             }
         }
     };
@@ -348,10 +346,12 @@ fn hscan(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     let (cursor, now_ms) = (cursor(args[2])?, cx.field_clock_ms());
     let Some(hash) = cx.read(args[1]).map(as_hash).transpose()? else { return empty(reply) };
     let (scan, with_values) = Scan::parse_with(&args[3..], "novalues")?;
+    let has_expired = hash.has_expired(now_ms);
     scan.answer(reply, |scan, reply| {
         hash.scan(cursor, scan.count, |field, value| {
-            if !field.with_bytes(|field| hash.is_expired(field, now_ms)) {
-                scan.visit(field, &[value][..usize::from(with_values)], reply);
+            if scan.wants(field) && !(has_expired && field.with_bytes(|field| hash.is_expired(field, now_ms)))
+            {
+                scan.add(field, &[value][..usize::from(with_values)], reply);
             }
         })
     })

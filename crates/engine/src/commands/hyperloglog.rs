@@ -200,11 +200,15 @@ fn pfmerge(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
         }
     }
     let mut sketch = target.unwrap_or_default();
-    if any_dense {
-        sketch.make_dense().map_err(|_| CORRUPT)?;
-    }
     for (index, count) in registers.iter().enumerate().filter(|(_, count)| **count > 0) {
+        if any_dense || sketch.encoding() == Encoding::Dense {
+            break;
+        }
         sketch.raise(index, *count, max_sparse).map_err(|_| CORRUPT)?;
+    }
+    // The registers include the destination's own.
+    if any_dense || sketch.encoding() == Encoding::Dense {
+        sketch.set_dense(&registers);
     }
     sketch.forget_estimate();
     if let Some(mut object) = cx.open(destination) {

@@ -143,6 +143,9 @@ fn tls(cx: &Cx<'_>, out: &mut Lines) {
     out.fields(&[("tls_connections", &census.encrypted), ("plain_connections", &census.plain)]);
 }
 
+/// The unread replies from which INFO names a client.
+const NOTABLE_UNREAD_BYTES: usize = 1 << 20;
+
 fn clients(cx: &Cx<'_>, out: &mut Lines) {
     let (census, keys, pause) = (cx.census(), cx.key_figures(), cx.strictest_pause());
     out.fields(&[
@@ -163,6 +166,13 @@ fn clients(cx: &Cx<'_>, out: &mut Lines) {
         ("paused_actions", &pause.map_or("none", |(_, pause)| if pause.all { "all" } else { "write" })),
         ("paused_timeout_milliseconds", &pause.map_or(0, |(_, pause)| pause.until_ms - cx.now_ms())),
     ]);
+    if let Some(client) = cx.slowest_reader().filter(|client| client.buffers.output >= NOTABLE_UNREAD_BYTES) {
+        out.fields(&[
+            ("slowest_reader_id", &client.id),
+            ("slowest_reader_addr", &client.addr),
+            ("slowest_reader_unread_bytes", &client.buffers.output),
+        ]);
+    }
 }
 
 fn persistence(cx: &Cx<'_>, out: &mut Lines) {

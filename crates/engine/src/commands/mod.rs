@@ -24,6 +24,7 @@ pub mod connection;
 mod cx;
 pub mod debug;
 pub mod diagnostics;
+mod difference;
 pub mod digest;
 pub mod dump;
 pub mod expire;

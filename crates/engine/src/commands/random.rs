@@ -1,5 +1,6 @@
 //! The count argument of SRANDMEMBER, HRANDFIELD and ZRANDMEMBER.
 
+use rand::{Rng, RngExt};
 use redoubt_wire::resp::reply::Reply;
 
 use crate::commands::args;
@@ -39,6 +40,16 @@ pub fn repeat(count: usize, start: usize, reply: &mut Reply, mut draw: impl FnMu
                 .error("ERR value is out of range: the reply would exceed 1 GiB, ask for fewer elements");
         }
     }
+}
+
+/// One draw for [`repeat`], from a value of `len` elements.
+pub fn draw<T>(
+    len: usize,
+    by_rank: impl Fn(usize) -> Option<T>,
+    mut rng: impl Rng,
+    write: impl Fn(T, &mut Reply),
+) -> impl FnMut(&mut Reply) {
+    move |reply| by_rank(rng.random_range(0..len)).into_iter().for_each(|element| write(element, reply))
 }
 
 /// The number of random elements that a command asks for.

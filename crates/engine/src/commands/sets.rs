@@ -5,10 +5,11 @@ use rand_xoshiro::Xoshiro256PlusPlus;
 use redoubt_keyspace::object::{Object, Value};
 use redoubt_values::{Entry, Set, SetLimits};
 use redoubt_wire::resp::reply::Reply;
+use smallvec::SmallVec;
 
 use super::collection_scan::{Scan, cursor, empty};
 use super::lists::reply_entry;
-use super::random::{Draws, repeat};
+use super::random::{Draws, draw, repeat};
 use super::work::READ_AT_ONCE;
 use super::{Cx, Row, args, table};
 use crate::config::KeyspaceEvents;
@@ -206,9 +207,9 @@ fn srandmember(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
         match draws {
             Draws::Distinct(_) if count == set.len() => set.iter().for_each(write),
             Draws::Distinct(_) => set.random_distinct(count, &mut rng).for_each(write),
-            Draws::Repeated(_) => repeat(count, start, reply, |reply| {
-                set.random(&mut rng).into_iter().for_each(|member| reply_entry(member, reply));
-            }),
+            Draws::Repeated(_) => {
+                repeat(count, start, reply, draw(set.len(), set.by_rank(count), rng, reply_entry))
+            }
         }
     };
     if count <= READ_AT_ONCE {
@@ -231,7 +232,7 @@ fn spop(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
         _ => return Err(SYNTAX),
     };
     let mut rng = Xoshiro256PlusPlus::seed_from_u64(cx.rng().random());
-    let mut budget = cx.budget_to_pop(reply);
+    let (mut budget, limits) = (cx.budget_to_pop(reply), cx.settings().set_limits());
     let Some(mut object) = cx.open(key) else {
         match count {
             Some(_) => reply.set(0),
@@ -254,13 +255,28 @@ fn spop(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
         cx.effect(&[verb, key]);
         return Ok(());
     }
-    if budget.is_limited() {
-        // A copy of the generator draws the same members. Each of them also goes into an effect.
-        let mut same = rng.clone();
-        let mut drawn = set.random_distinct(count.unwrap_or(1), &mut same);
-        drawn.try_for_each(|member| {
-            budget.spend_on_copy(member.byte_len()).and(budget.spend(member.byte_len()))
-        })?;
+    // Each member also goes into an effect.
+    let is_limited = budget.is_limited();
+    let mut pay =
+        |member: Entry<'_>| budget.spend_on_copy(member.byte_len()).and(budget.spend(member.byte_len()));
+    if let Some(count) = count
+        && count > len / 2
+        && let Some(kept) = set.random_subtable(len - count, &mut rng, &limits)
+    {
+        // Fewer members stay than go, so those are drawn, and replace the set.
+        let goes = |member: &Entry<'_>| !member.with_bytes(|member| kept.contains(member));
+        if is_limited {
+            set.iter().filter(goes).try_for_each(pay)?;
+        }
+        let before = std::mem::replace(set, kept.clone());
+        drop(object);
+        reply.set(count);
+        tell_popped(cx, key, count, before.iter().filter(goes).map(Entry::to_bytes), reply);
+        return Ok(());
+    }
+    if is_limited {
+        // A copy of the generator draws the same members.
+        set.random_distinct(count.unwrap_or(1), &mut rng.clone()).try_for_each(&mut pay)?;
     }
     let popped = set.pop_distinct(count.unwrap_or(1), &mut rng);
     let emptied = set.is_empty();
@@ -268,14 +284,8 @@ fn spop(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     if count.is_some() {
         reply.set(popped.len());
     }
-    popped.iter().for_each(|member| reply.bulk(member));
     if !popped.is_empty() {
-        cx.commit_many(key, KeyspaceEvents::SET, "spop", popped.len());
-    }
-    for members in popped.chunks(MEMBERS_PER_EFFECT) {
-        let mut effect: Vec<&[u8]> = vec![b"SREM", key];
-        effect.extend(members.iter().map(Vec::as_slice));
-        cx.effect(&effect);
+        tell_popped(cx, key, popped.len(), popped.iter(), reply);
     }
     if emptied && cx.delete(key) {
         cx.note(key, KeyspaceEvents::GENERIC, "del");
@@ -283,10 +293,28 @@ fn spop(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     Ok(())
 }
 
+/// Commits the removal of `count` members, and writes them into the reply and into effects.
+fn tell_popped(
+    cx: &mut Cx<'_>,
+    key: &[u8],
+    count: usize,
+    mut members: impl Iterator<Item = impl AsRef<[u8]>>,
+    reply: &mut Reply,
+) {
+    cx.commit_many(key, KeyspaceEvents::SET, "spop", count);
+    for _ in 0..count.div_ceil(MEMBERS_PER_EFFECT) {
+        let some = SmallVec::<_, 1>::from_iter(members.by_ref().take(MEMBERS_PER_EFFECT));
+        let mut effect: Vec<&[u8]> = vec![b"SREM", key];
+        effect.extend(some.iter().map(AsRef::as_ref));
+        effect[2..].iter().for_each(|member| reply.bulk(member));
+        cx.effect(&effect);
+    }
+}
+
 /// SSCAN key cursor [MATCH pattern] [COUNT count].
 fn sscan(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     let cursor = cursor(args[2])?;
     let Some(set) = cx.read(args[1]).map(as_set).transpose()? else { return empty(reply) };
     Scan::parse(&args[3..])?
-        .answer(reply, |scan, reply| set.scan(cursor, scan.count, |member| scan.visit(member, &[], reply)))
+        .answer(reply, |scan, reply| set.scan(cursor, scan.count, |member| scan.visit(member, reply)))
 }

@@ -1,10 +1,11 @@
 //! SORT and SORT_RO: the elements of a list, a set or a sorted set, ordered by themselves or by other keys.
 //!
 //! Elements are copied out, given their weights, sorted, and cut to the LIMIT. The order is total (equal weights are
-//! told apart by the elements themselves), so that a master and its replicas agree on what STORE writes; the result is
-//! what gets replicated anyway.
+//! told apart by the elements themselves), so that a master and its replicas agree on what STORE writes. Without an
+//! order (BY nosort), only the elements within the LIMIT are copied.
 
 use std::cmp::Ordering;
+use std::ops::Range;
 
 use redoubt_keyspace::object::{Object, Value, ValueRef};
 use redoubt_values::list::Towards;
@@ -36,7 +37,7 @@ struct Order {
 
 impl Order {
     /// The range that LIMIT selects among `len` elements.
-    fn range(&self, len: usize) -> std::ops::Range<usize> {
+    fn range(&self, len: usize) -> Range<usize> {
         let start = usize::try_from(self.start.max(0)).map_or(len, |start| start.min(len));
         let end = match usize::try_from(self.count) {
             Ok(count) => start.saturating_add(count).min(len),
@@ -149,7 +150,7 @@ fn sort(cx: &mut Cx<'_>, args: &[&[u8]], may_store: bool, reply: &mut Reply) -> 
         cx.carry_out(Work::Sort(Sort { source, order: options.order, budget }), reply);
         return Ok(());
     }
-    let (elements, is_set) = (source.elements(&mut budget)?, matches!(source, Source::Set(_)));
+    let is_set = matches!(source, Source::Set(_));
     let mut constant = options.by.is_some_and(|by| !by.contains(&b'*'));
     if constant && is_set && (options.store.is_some() || cx.in_script()) {
         // A result that is stored, or that a script sees, must not depend on the order that a set happens to have.
@@ -159,9 +160,9 @@ fn sort(cx: &mut Cx<'_>, args: &[&[u8]], may_store: bool, reply: &mut Reply) -> 
     }
     let order = options.order;
     let elements = match options.by {
-        _ if constant => unsorted(elements, order, is_set),
-        None => sorted(elements, order, |element| own_weight(element, order))?,
-        Some(pattern) => sorted(elements, order, |element| {
+        _ if constant => source.unsorted(order, &mut budget)?,
+        None => sorted(source.all(&mut budget)?, order, |element| own_weight(element, order))?,
+        Some(pattern) => sorted(source.all(&mut budget)?, order, |element| {
             let weight = weight(follow(cx, pattern, element)?, order)?;
             if let Weight::Text(Some(text)) = &weight {
                 budget.spend(text.len())?;
@@ -172,7 +173,10 @@ fn sort(cx: &mut Cx<'_>, args: &[&[u8]], may_store: bool, reply: &mut Reply) -> 
     match options.store {
         Some(key) => {
             let outputs = outputs(cx, elements, &options.get)?;
-            store(cx, key, outputs, reply);
+            // Other keys may differ on a replica, where they expire later. So only a SORT that reads none is replayed.
+            let reads_others = !options.get.is_empty() || options.by.is_some() && !constant;
+            let replay = (!reads_others && outputs.len() > args.len()).then_some(args);
+            store(cx, key, outputs, replay, reply);
         }
         None => answer(cx, &elements, &options.get, reply)?,
     }
@@ -188,8 +192,32 @@ enum Source {
 }
 
 impl Source {
-    /// Copies of the elements, in their stored order. The budget also pays for sorting them.
-    fn elements(&self, budget: &mut Budget) -> Result<Vec<Vec<u8>>, CommandError> {
+    fn len(&self) -> usize {
+        match self {
+            Source::List(list) => list.len(),
+            Source::Set(set) => set.len(),
+            Source::SortedSet(set) => set.len(),
+        }
+    }
+
+    /// Copies of all elements, in their stored order.
+    fn all(&self, budget: &mut Budget) -> Result<Vec<Vec<u8>>, CommandError> {
+        self.elements(0..self.len(), budget)
+    }
+
+    /// The elements that LIMIT selects, in stored order; with DESC from the end, except for a set, which has no order.
+    fn unsorted(&self, order: Order, budget: &mut Budget) -> Result<Vec<Vec<u8>>, CommandError> {
+        let (len, page) = (self.len(), order.range(self.len()));
+        if !order.descending || matches!(self, Source::Set(_)) {
+            return self.elements(page, budget);
+        }
+        let mut elements = self.elements(len - page.end..len - page.start, budget)?;
+        elements.reverse();
+        Ok(elements)
+    }
+
+    /// Copies of a range of the elements, in their stored order. The budget also pays for sorting them.
+    fn elements(&self, range: Range<usize>, budget: &mut Budget) -> Result<Vec<Vec<u8>>, CommandError> {
         let mut elements = Vec::new();
         let mut copy = |element: Entry<'_>| {
             budget
@@ -198,9 +226,9 @@ impl Source {
                 .map(|()| elements.push(element.to_bytes().into_owned()))
         };
         match self {
-            Source::List(list) => list.try_for_each(0..list.len(), Towards::Tail, copy)?,
-            Source::Set(set) => set.iter().try_for_each(copy)?,
-            Source::SortedSet(set) => set.iter().try_for_each(|(member, _)| copy(member))?,
+            Source::List(list) => list.try_for_each(range, Towards::Tail, copy)?,
+            Source::Set(set) => set.iter().take(range.end).skip(range.start).try_for_each(copy)?,
+            Source::SortedSet(set) => set.range(range).try_for_each(|(member, _)| copy(member))?,
         }
         Ok(elements)
     }
@@ -237,16 +265,12 @@ impl Sort {
 
     /// The number of elements to sort.
     pub fn steps(&self) -> usize {
-        match &self.source {
-            Source::List(list) => list.len(),
-            Source::Set(set) => set.len(),
-            Source::SortedSet(set) => set.len(),
-        }
+        self.source.len()
     }
 
     /// Sorts the elements, and writes the reply.
     pub fn answer(mut self, reply: &mut Reply) {
-        let elements = self.source.elements(&mut self.budget);
+        let elements = self.source.all(&mut self.budget);
         match elements.and_then(|all| sorted(all, self.order, |element| own_weight(element, self.order))) {
             Ok(elements) => {
                 reply.array(elements.len());
@@ -255,15 +279,6 @@ impl Sort {
             Err(error) => reply.error(&error.0),
         }
     }
-}
-
-/// The elements that LIMIT selects, in stored order; with DESC from the end, except for a set, which has no order.
-fn unsorted(mut elements: Vec<Vec<u8>>, order: Order, is_set: bool) -> Vec<Vec<u8>> {
-    if order.descending && !is_set {
-        elements.reverse();
-    }
-    let range = order.range(elements.len());
-    elements.drain(range).collect()
 }
 
 /// Sorts the elements, and returns those that LIMIT selects.
@@ -277,12 +292,14 @@ fn sorted(
         let weight = weigh(&element)?;
         items.push(Item { element, weight });
     }
-    if order.descending {
-        items.sort_by(|a, b| b.compare(a));
-    } else {
-        items.sort_by(Item::compare);
-    }
+    let compare = |a: &Item, b: &Item| if order.descending { b.compare(a) } else { a.compare(b) };
     let range = order.range(items.len());
+    // Equal texts keep their order, which a selection would not do. Any other items are equal only if they are the same.
+    if range.end < items.len() && !matches!(items[0].weight, Weight::Text(_)) {
+        items.select_nth_unstable_by(range.end, compare);
+        items.truncate(range.end);
+    }
+    items.sort_by(compare);
     Ok(items.drain(range).map(|item| item.element).collect())
 }
 
@@ -370,8 +387,9 @@ fn outputs(cx: &mut Cx<'_>, elements: Vec<Vec<u8>>, get: &[&[u8]]) -> Result<Vec
     Ok(outputs)
 }
 
-/// Stores the outputs as a list at `key`, replacing any old value; an empty result deletes the key.
-fn store(cx: &mut Cx<'_>, key: &[u8], outputs: Vec<Vec<u8>>, reply: &mut Reply) {
+/// Stores the outputs as a list at `key`, replacing any old value; an empty result deletes the key. Replicas get the
+/// command in `replay`, or else the outputs.
+fn store(cx: &mut Cx<'_>, key: &[u8], outputs: Vec<Vec<u8>>, replay: Option<&[&[u8]]>, reply: &mut Reply) {
     reply.integer(outputs.len() as i64);
     if outputs.is_empty() {
         if cx.delete(key) {
@@ -386,6 +404,9 @@ fn store(cx: &mut Cx<'_>, key: &[u8], outputs: Vec<Vec<u8>>, reply: &mut Reply) 
     let existed = cx.exists_for_write(key);
     cx.put(Object::new(key, Value::List(Box::new(list)), None));
     cx.commit_many(key, KeyspaceEvents::LIST, "sortstore", outputs.len());
+    if let Some(command) = replay {
+        return cx.effect(command);
+    }
     if existed {
         cx.effect(&[b"DEL", key]);
     }
@@ -453,5 +474,29 @@ mod tests {
         assert!(text.contains("$3\r\nDEL\r\n") && text.contains("$5\r\nRPUSH\r\n"), "{text}");
         assert_eq!(h.run("SORT none STORE d"), ":0\r\n");
         assert_eq!(h.run("EXISTS d"), ":0\r\n");
+    }
+
+    #[test]
+    fn a_page_without_an_order_needs_room_only_for_itself() {
+        let mut h = Harness::new();
+        h.run(&format!("RPUSH l{}", String::from_iter((0..5000).map(|n| format!(" {n}")))));
+        h.run(&format!("ZADD z{}", String::from_iter((0..5000).map(|n| format!(" {n} {n}")))));
+        h.run(&format!("SADD s{}", String::from_iter((0..5000).map(|n| format!(" {n}")))));
+        for key in ["l", "z", "s"] {
+            let source =
+                super::Source::try_from(h.engine.dataset.keyspace.find(0, key.as_bytes()).unwrap()).unwrap();
+            let order = super::Order { descending: true, alpha: false, start: 4000, count: 2 };
+            let page = source.unsorted(order, &mut super::Budget::of(1000)).unwrap();
+            assert!(page.len() == 2 && (key == "s" || page == [b"999", b"998"]), "{key}");
+        }
+    }
+
+    #[test]
+    fn replicas_sort_a_long_result_themselves_unless_it_depends_on_other_keys() {
+        let mut h = Harness::new();
+        h.run("RPUSH l 9 8 7 6 5 4 3 2 1");
+        assert_eq!(h.effects_of("SORT l STORE a"), "SORT l STORE a");
+        assert_eq!(h.effects_of("SORT l LIMIT 0 2 STORE b"), "RPUSH b 1 2");
+        assert_eq!(h.effects_of("SORT l BY w* STORE c"), "RPUSH c 1 2 3 4 5 6 7 8 9");
     }
 }

@@ -1,6 +1,7 @@
-//! Sorted set commands on individual members. Ranges, pops, combinations and random members have files of their own.
+//! Sorted set commands on individual members. Ranges, pops, moves, combinations and random members have files of their own.
 
 mod combine;
+mod moves;
 pub(super) mod pop;
 mod random;
 pub mod ranges;
@@ -24,6 +25,7 @@ use crate::typed::{as_sorted_set, as_sorted_set_mut};
 
 /// This file's rows of the command table: each command's spec and handler.
 pub const ROWS: &[Row] = &[
+    (&table::BZMOVE, moves::bzmove),
     (&table::ZADD, |cx, args, reply| zadd(cx, args, false, reply)),
     (&table::ZCARD, zcard),
     (&table::ZCOUNT, ranges::zcount),
@@ -34,6 +36,8 @@ pub const ROWS: &[Row] = &[
     (&table::ZINTERCARD, combine::zintercard),
     (&table::ZINTERSTORE, combine::zinterstore),
     (&table::ZLEXCOUNT, ranges::zlexcount),
+    (&table::ZMOVE, moves::zmove),
+    (&table::ZMOVEMEMBER, moves::zmovemember),
     (&table::ZMPOP, pop::zmpop),
     (&table::ZMSCORE, zmscore),
     (&table::ZPOPMAX, |cx, args, reply| pop::zpop(cx, args, End::Max, reply)),
@@ -375,10 +379,15 @@ impl Cx<'_> {
         event: &str,
         reply: &mut Reply,
     ) {
+        self.store_sorted_set(key, set.clone(), event, &[b"DEL", key], reply);
+        self.effects_of_members(key, set.iter().flat_map(SortedSet::iter));
+    }
+
+    /// Appends the effects that add these members to the sorted set at `key`.
+    fn effects_of_members<'m>(&mut self, key: &[u8], members: impl Iterator<Item = (Entry<'m>, f64)>) {
         /// The maximum number of members in one replicated ZADD.
         const BATCH: usize = 512;
-        self.store_sorted_set(key, set.clone(), event, &[b"DEL", key], reply);
-        let mut members = set.iter().flat_map(SortedSet::iter).peekable();
+        let mut members = members.peekable();
         while members.peek().is_some() {
             let batch = members.by_ref().take(BATCH);
             let pairs: Vec<_> =

@@ -16,9 +16,13 @@
 //! not, as if the command had run a little earlier or later for it. A database that SWAPDB gives another number
 //! meanwhile is read to its end.
 
+use std::ops::RangeInclusive;
+
+use redoubt_keyspace::database::{Database, Layout, start_of};
 use redoubt_keyspace::object::Object;
 use redoubt_wire::glob::glob_match;
 use redoubt_wire::resp::reply::{Protocol, Reply};
+use redoubt_wire::slots::{hash_tag, key_slot};
 
 use crate::Engine;
 
@@ -38,6 +42,21 @@ impl Filter {
     /// Whether the key's name passes the filter.
     pub fn names(&self, key: &[u8]) -> bool {
         self.pattern.as_ref().is_none_or(|pattern| glob_match(pattern, key, false))
+    }
+
+    /// The hash slot of all keys that pass, if the pattern has a hash tag and is literal up to its end.
+    pub fn slot(&self) -> Option<u16> {
+        let pattern = self.pattern.as_deref()?;
+        let literal = pattern.split(|byte| b"*?[\\".contains(byte)).next()?;
+        hash_tag(literal).map(|_| key_slot(literal))
+    }
+
+    /// The scan positions at which `table` can have keys that pass.
+    pub fn positions(&self, table: &Database) -> RangeInclusive<u64> {
+        match (table.layout(), self.slot()) {
+            (Layout::BySlot, Some(slot)) => start_of(slot)..=start_of(slot) + (start_of(1) - 1),
+            _ => 0..=u64::MAX,
+        }
     }
 
     /// Whether the object's type passes the filter.
@@ -97,6 +116,8 @@ impl Walk {
         let table = engine.dataset.keyspace.table_of(identity);
         let mut reply = Reply::new(Protocol::Resp2);
         reply.limit_to(room.saturating_sub(self.bytes));
+        let positions = self.filter.positions(table);
+        self.from = self.from.max(*positions.start());
         let start = self.from;
         let mut visited = 0;
         while !self.done && visited < KEYS_PER_TURN.min(self.left) {
@@ -117,8 +138,8 @@ impl Walk {
             });
             // An empty bucket counts as one visited key.
             visited += seen.max(1);
-            self.from = next.reverse_bits();
-            self.done = next == 0;
+            self.from = if positions.contains(&next.reverse_bits()) { next.reverse_bits() } else { 0 };
+            self.done = self.from == 0;
         }
         self.left = self.left.saturating_sub(visited);
         self.done |= self.left == 0 || reply.is_cut();
@@ -220,5 +241,36 @@ mod tests {
         assert_eq!(second.from, 0, "the end is cursor 0");
         assert!(first.count >= KEYS_PER_TURN && second.count >= KEYS_PER_TURN);
         assert_eq!(first.count + second.count, KEYS);
+    }
+
+    #[test]
+    fn a_pattern_has_a_slot_only_if_no_key_of_another_can_match() {
+        let slot = |pattern: &str| Filter { pattern: Some(pattern.into()), kind: None }.slot();
+        for pattern in ["{a}", "{a}*", "user:{a}:[0-9]?", "}{a}{b}*"] {
+            assert_eq!(slot(pattern), Some(key_slot(b"a")), "{pattern}");
+        }
+        for pattern in ["a", "*{a}", "?{a}", "{a*}", "{[a]}", "{}{a}*", "\\{a}", "{a\\}}", "{a"] {
+            assert_eq!(slot(pattern), None, "{pattern}");
+        }
+    }
+
+    #[test]
+    fn in_a_cluster_a_hash_tag_narrows_the_scan_to_its_slot() {
+        let mut h = Harness::new();
+        let config = crate::config::Config { cluster_enabled: true, ..Default::default() };
+        h.engine.dataset.keyspace = Engine::new(config, 1, || 0).dataset.keyspace;
+        h.run(&format!("DEBUG POPULATE {} other", 3 * KEYS_PER_TURN));
+        h.run("DEBUG POPULATE 30 k:{a}");
+        let mut walk = Walk::keys(0, Filter { pattern: Some(b"k:{a}*".to_vec()), kind: None });
+        assert!(!walk.turn(&h.engine, usize::MAX) && names(walk).len() == 30);
+        for (pattern, count, keys) in [("k:{a}*", 10, 30), ("k:{a}*", 5000, 30), ("k:{b}*", 10, 0)] {
+            let (mut cursor, mut found, mut calls) = ("0".to_owned(), 0, 0);
+            while calls == 0 || cursor != "0" {
+                let reply = h.run(&format!("SCAN {cursor} MATCH {pattern} COUNT {count}"));
+                (found, calls) = (found + reply.matches("k:").count(), calls + 1);
+                cursor = reply.lines().nth(2).expect("a cursor").to_owned();
+            }
+            assert!(found == keys && calls <= 4, "{found} keys of {pattern} in {calls} calls");
+        }
     }
 }

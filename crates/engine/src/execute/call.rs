@@ -76,7 +76,14 @@ impl Engine {
             spent += us * 1000;
         }
         self.count_call(command, spent);
-        self.log_command(session, command, args, spent / 1000, self.running.reply_bytes(start, reply));
+        let reply_bytes = self.running.reply_bytes(start, reply);
+        self.log_command(session, command, args, spent / 1000, reply_bytes);
+        // A script counts as a whole, for the keys that it declares.
+        if self.figures.hot_keys.as_ref().is_some_and(|run| run.is_active(self.running.now_ms))
+            && caller != Caller::Script
+        {
+            self.count_hot_keys(command, args, spent, reply_bytes);
+        }
         if !self.clients.monitors.is_empty() && !self.running.is_serving {
             self.feed_monitors(session, command, args);
         }

@@ -26,6 +26,7 @@ const READS: &str = "GET k; GETDEL k; GETEX k; GETRANGE k 0 -1; SUBSTR k 0 -1; G
     SMEMBERS s; SPOP s; SRANDMEMBER s -99999; SSCAN s 0; SUNION s s; SINTER s s; SDIFF s none;
     ZRANGE z 0 -1; ZREVRANGE z 0 -1; ZRANGEBYSCORE z -inf inf; ZREVRANGEBYSCORE z inf -inf; ZRANGEBYLEX z - +;
     ZREVRANGEBYLEX z + -; ZPOPMIN z; ZPOPMAX z; BZPOPMIN z 0; BZPOPMAX z 0; ZMPOP 1 z MIN; BZMPOP 0 1 z MIN;
+    ZMOVE z to MIN; BZMOVE z to MIN 0; ZMOVEMEMBER z to MEMBERS 1 @;
     ZRANDMEMBER z -99999; ZSCAN z 0; ZUNION 1 z; ZINTER 1 z; ZDIFF 1 z; GEOSEARCH z FROMLONLAT 1 1 BYRADIUS 9 km;
     GEORADIUS z 1 1 9 km; GEORADIUS_RO z 1 1 9 km; GEORADIUSBYMEMBER z @ 9 km; GEORADIUSBYMEMBER_RO z @ 9 km;
     XRANGE x - +; XREVRANGE x + -; XREAD STREAMS x x 0 0; XREADGROUP GROUP g @ STREAMS x 0; XPENDING x g;
@@ -233,8 +234,8 @@ fn a_command_that_could_not_deliver_or_hold_what_it_takes_is_refused_and_changes
     let changes = h.engine.figures.stats.dirty;
     let lines = "LPOP l 12; RPOP l 12; LMPOP 1 l LEFT COUNT 12; BLMPOP 0 1 l LEFT COUNT 12; SPOP s 11; SPOP s 12; ZPOPMIN z 12;
         ZMPOP 1 z MAX COUNT 12; BZMPOP 0 1 z MIN COUNT 12; HGETDEL h FIELDS 9 0 1 2 3 4 5 6 7 8;
-        LMOVEM l to LEFT LEFT COUNT 12 BULK;
-        SUNION s; SDIFF s; SORT l ALPHA LIMIT 0 1; SORT many BY nosort LIMIT 0 1; LCS long none; ZUNION 1 many;
+        LMOVEM l to LEFT LEFT COUNT 12 BULK; ZMOVE z to MIN COUNT 12;
+        SUNION s; SDIFF s; SORT l ALPHA LIMIT 0 1; SORT many BY nosort; LCS long none; ZUNION 1 many;
         ZINTER 1 many; ZDIFF 1 many; GEOSEARCH many FROMLONLAT -179 -85 BYRADIUS 999 km COUNT 1";
     for line in lines.split(';').map(str::trim) {
         let reply = h.run(line);

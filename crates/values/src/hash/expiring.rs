@@ -51,6 +51,12 @@ impl Hash {
         self.times()?.iter().next().map(|(_, at_ms)| at_ms)
     }
 
+    /// Whether any field's expiry lies before `now_ms`.
+    #[inline]
+    pub fn has_expired(&self, now_ms: i64) -> bool {
+        self.next_expiry_ms().is_some_and(|at_ms| at_ms < now_ms)
+    }
+
     /// The fields that expire with their times, the earliest first.
     pub fn expiries(&self) -> impl Iterator<Item = (Entry<'_>, i64)> {
         self.times().into_iter().flat_map(Schedule::iter)

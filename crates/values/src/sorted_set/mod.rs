@@ -293,7 +293,17 @@ impl SortedSet {
         rng: &mut (impl Rng + ?Sized),
     ) -> impl Iterator<Item = (Entry<'_>, f64)> {
         let ranks = rand::seq::index::sample(rng, self.len(), count.min(self.len()));
-        ranks.into_iter().filter_map(|rank| self.get(rank))
+        let by_rank = self.by_rank(ranks.len());
+        ranks.into_iter().filter_map(by_rank)
+    }
+
+    /// Like [`Self::get`], for this many lookups.
+    pub fn by_rank<'a>(&'a self, lookups: usize) -> impl Fn(usize) -> Option<(Entry<'a>, f64)> {
+        let packed = self.as_listpack().map(|pack| pack.getter(2 * lookups));
+        move |rank| match &packed {
+            Some(get) => Some((get(2 * rank)?, packed::score_of(get(2 * rank + 1)?))),
+            None => self.get(rank),
+        }
     }
 
     /// Calls `visit` with at least `count` members from `cursor` on, as far as there are any, and returns the cursor to go on

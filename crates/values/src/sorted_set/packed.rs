@@ -41,17 +41,20 @@ pub(super) fn find(pack: &ListPack, member: &[u8]) -> Option<(Position, f64)> {
     Some((position, score_of(pack.at(pack.after(position)))))
 }
 
+/// Whether a member with its score lies before a bound.
+#[inline]
+fn is_before(bound: &Bound<'_>, member: Entry<'_>, score: Entry<'_>) -> bool {
+    let mut digits = itoa::Buffer::new();
+    let digits = &mut digits;
+    bound.is_after(score_of(score), move || match member {
+        Entry::Str(bytes) => bytes,
+        Entry::Int(number) => digits.format(number).as_bytes(),
+    })
+}
+
 /// The number of members before a bound.
 pub(super) fn count_before(pack: &ListPack, bound: &Bound<'_>) -> usize {
-    let is_before = |(member, score): &(Entry<'_>, Entry<'_>)| {
-        let mut digits = itoa::Buffer::new();
-        let digits = &mut digits;
-        bound.is_after(score_of(*score), move || match *member {
-            Entry::Str(bytes) => bytes,
-            Entry::Int(number) => digits.format(number).as_bytes(),
-        })
-    };
-    pairs(pack).take_while(is_before).count()
+    pairs(pack).take_while(|(member, score)| is_before(bound, *member, *score)).count()
 }
 
 /// A score's text as stored in a listpack, where zero has no sign.
@@ -59,14 +62,10 @@ fn score_text(score: f64) -> DoubleText {
     DoubleText::new(if score == 0.0 { 0.0 } else { score })
 }
 
-/// Inserts a new member at its sorted position.
+/// Inserts a new member at its sorted position. That is sought from the end, since scores are often times.
 pub(super) fn insert(pack: &mut ListPack, member: &[u8], score: f64) {
-    let rank = count_before(pack, &Bound::before(score, member));
-    if 2 * rank == pack.len() {
-        return push(pack, member, score);
-    }
-    pack.insert(2 * rank, member);
-    pack.insert(2 * rank + 1, score_text(score).as_str().as_bytes());
+    let (bound, text) = (Bound::before(score, member), score_text(score));
+    pack.insert_pair([member, text.as_str().as_bytes()], |member, score| is_before(&bound, member, score));
 }
 
 /// Adds a member after all others.

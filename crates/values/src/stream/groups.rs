@@ -128,9 +128,10 @@ impl Group {
         let GroupState { pending, by_time, .. } = &mut *self.value;
         let pending = &*pending;
         let by_time = by_time.get_or_insert_with(|| {
-            let mut sorted = Sorted::default();
-            pending.iter().for_each(|pending| _ = sorted.insert(pending.delivery()));
-            sorted
+            // The deliveries are mostly in the order of their IDs already.
+            let mut deliveries = Vec::from_iter(pending.iter().map(Pending::delivery));
+            deliveries.sort();
+            Sorted::from_sorted(&deliveries)
         });
         by_time.iter().filter_map(move |(_, id)| pending.get(*id))
     }
@@ -180,7 +181,7 @@ impl Group {
     /// Assigns a pending entry to an existing consumer, whichever consumer had it before. Returns whether the consumer
     /// exists.
     pub fn assign(&mut self, id: StreamId, consumer: &[u8], delivered_ms: i64, deliveries: u64) -> bool {
-        if consumer.is_empty() {
+        if consumer.is_empty() && self.consumer(consumer).is_none() {
             self.add_consumer(consumer, delivered_ms);
         }
         let Some(holder) = self.value.consumers.get_mut(consumer) else { return false };

@@ -120,6 +120,27 @@ impl Log {
         self.range(id, id).next()
     }
 
+    /// Tells whether there is an entry with an ID. Finding an entry reads its node from the start, so an ID that lies a few
+    /// entries behind the one before is sought from there.
+    pub fn finder(&self) -> impl FnMut(StreamId) -> bool {
+        const FEW: usize = 8;
+        let mut last = None;
+        move |id| {
+            if let Some((found, behind)) = &mut last
+                && *found < id
+                && let Some(next) = Iterator::take(behind, FEW)
+                    .map(|entry: StreamEntry<'_>| entry.id)
+                    .find(|next| *next >= id)
+            {
+                *found = next;
+                return next == id;
+            }
+            let mut behind = self.range(id, StreamId::MAX);
+            last = behind.next().map(|entry| (entry.id, behind));
+            last.as_ref().is_some_and(|(found, _)| *found == id)
+        }
+    }
+
     /// The entries from `start` to `end`, both included.
     pub fn range(&self, start: StreamId, end: StreamId) -> impl Iterator<Item = StreamEntry<'_>> {
         let first = self.nodes.partition(|node| node.id() <= start).saturating_sub(1);

@@ -62,6 +62,14 @@ impl<T: Keyed> Default for Sorted<T> {
 }
 
 impl<T: Keyed> Sorted<T> {
+    /// A collection of items that are in order and have distinct keys.
+    pub fn from_sorted(items: &[T]) -> Self {
+        debug_assert!(items.is_sorted_by(|a, b| a.key() < b.key()));
+        let mut chunks = Rope::new();
+        items.chunks(T::CHUNK).for_each(|chunk| chunks.push_back(Chunk(chunk.to_vec())));
+        Sorted { chunks }
+    }
+
     /// The number of items in the collection.
     pub fn len(&self) -> usize {
         self.chunks.weight()

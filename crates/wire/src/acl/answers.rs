@@ -62,7 +62,7 @@ const MAX_BITS: i64 = 4096;
 pub fn list(users: &Users, reply: &mut Reply) {
     reply.array(users.iter().len());
     for user in users.iter() {
-        reply.bulk(&[b"user ", &**user.name(), b" ", &user.description()].concat());
+        reply.bulk(&[b"user ", &**user.name(), b" ", user.description()].concat());
     }
 }
 

@@ -1,7 +1,7 @@
 //! A user: whether and how clients can log in as it, and what it may do.
 
 use std::borrow::Cow;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use super::catalog::Catalog;
 use super::password::PasswordHash;
@@ -20,6 +20,17 @@ pub struct User {
     passwords: Vec<PasswordHash>,
     root: Selector,
     others: Vec<Selector>,
+    description: Description,
+}
+
+/// A user's description, once it has been asked for. It follows from the other fields, so it tells no users apart.
+#[derive(Clone, Debug, Default, Eq)]
+struct Description(OnceLock<Vec<u8>>);
+
+impl PartialEq for Description {
+    fn eq(&self, _: &Description) -> bool {
+        true
+    }
 }
 
 impl User {
@@ -33,6 +44,7 @@ impl User {
             passwords: Vec::new(),
             root: Selector::new(catalog, all_channels),
             others: Vec::new(),
+            description: Description::default(),
         }
     }
 
@@ -53,6 +65,7 @@ impl User {
         catalog: &Catalog,
         all_channels: bool,
     ) -> Result<(), RuleError> {
+        self.description = Description::default();
         match rule {
             Rule::Nothing => {}
             Rule::Enabled(on) => self.enabled = *on,
@@ -154,7 +167,11 @@ impl User {
     }
 
     /// The rules that turn a new user into this one, as ACL LIST prints them.
-    pub fn description(&self) -> Vec<u8> {
+    pub fn description(&self) -> &[u8] {
+        self.description.0.get_or_init(|| self.describe())
+    }
+
+    fn describe(&self) -> Vec<u8> {
         let mut words: Vec<Vec<u8>> = self.flags().into_iter().map(|flag| flag.as_bytes().to_vec()).collect();
         words.extend(self.passwords.iter().map(|hash| format!("#{hash}").into_bytes()));
         words.extend(self.root.words());

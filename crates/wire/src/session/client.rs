@@ -18,7 +18,7 @@ pub trait ClientHost: Host {
     /// The spec of the program's CLIENT command. HELP lists its subcommands, and only a node has NO-TOUCH.
     const SPEC: &'static CommandSpec;
 
-    /// All connections in the order of their ids, the caller's included.
+    /// All connections in any order, the caller's included.
     fn clients(&self) -> Vec<&Self::Client>;
 
     /// The connection with this client id, which may be the caller's.
@@ -154,6 +154,7 @@ fn selected<'h, H: ClientHost>(host: &'h H, filter: &Filter<'_>) -> Vec<&'h H::C
         None => host.clients(),
     };
     clients.retain(|client| filter.fits(&H::candidate(client), || host.line(client), host.caller_id()));
+    clients.sort_by_cached_key(|client| H::candidate(client).id);
     clients
 }
 

@@ -514,3 +514,18 @@ proptest! {
         prop_assert_eq!(look(&mut h), before);
     }
 }
+
+#[test]
+fn new_rules_reach_idle_clients_without_a_visit_to_each() {
+    let mut h = Harness::new();
+    h.run("ACL SETUSER app on nopass ~* +@all");
+    let clients = Vec::from_iter((0..100).map(|_| h.connect()));
+    clients.iter().for_each(|client| drop(h.run_as(*client, "AUTH app x")));
+    assert!(redoubt_values::steps::steps_of(|| drop(h.run("ACL SETUSER app -get"))) < 50);
+    h.run("ACL SETUSER other on");
+    assert!(h.run_as(clients[0], "GET k").starts_with("-NOPERM"));
+    h.engine.clients.sessions.age_peaks(1 << 40);
+    assert!(h.run_as(clients[1], "GET k").starts_with("-NOPERM"));
+    h.run("ACL SETUSER app +get");
+    assert_eq!([1, 2].map(|at| h.run_as(clients[at], "GET k")), ["$-1\r\n"; 2]);
+}

@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 
+use fearless_simd::{Level, dispatch};
 use redoubt_keyspace::object::{Object, Value};
 use redoubt_values::Blob;
 use redoubt_values::blob::{CHUNK, FLAT_MAX};
@@ -10,6 +11,7 @@ use redoubt_wire::resp::reply::Reply;
 use super::super::Cx;
 use super::super::strings::string_bytes;
 use super::Text;
+use super::text::first_unlike;
 use crate::config::KeyspaceEvents;
 use crate::error::{CommandError, Handled, SYNTAX};
 
@@ -66,7 +68,9 @@ fn fold<T: Copy>(into: &mut [T], sources: &[Text<'_>], range: &Range<usize>, joi
         let mut rest = &mut *into;
         for piece in source.pieces(range.clone()) {
             let (front, behind) = rest.split_at_mut(piece.len());
-            front.iter_mut().zip(piece).for_each(|(a, b)| *a = join(*a, *b));
+            dispatch!(Level::new(), _ => for (a, b) in front.iter_mut().zip(piece) {
+                *a = join(*a, *b);
+            });
             rest = behind;
         }
         rest.iter_mut().for_each(|a| *a = join(*a, 0));
@@ -114,7 +118,8 @@ pub(super) fn bitop(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handl
     let len = sources.iter().map(Text::len).max().unwrap_or(0);
     if len > 0 {
         let result = combine(operation, &sources, len, destination);
-        let bytes = if is_replayable { None } else { Some(string_bytes(&result)?.into_owned()) };
+        let needs_bytes = !is_replayable && cx.has_readers_of_effects();
+        let bytes = if needs_bytes { Some(string_bytes(&result)?.into_owned()) } else { None };
         cx.put(result);
         cx.commit(destination, KeyspaceEvents::STRING, "set");
         match bytes {
@@ -143,7 +148,7 @@ fn combine(operation: Operation, sources: &[Text<'_>], len: usize, key: &[u8]) -
         let range = start..start + buffer.len();
         operation.apply(&mut buffer, sources, range);
         // Skipped chunks read as zeros, and long runs of zeros share their chunks.
-        if len <= FLAT_MAX || start + CHUNK >= len || buffer.iter().any(|byte| *byte != 0) {
+        if len <= FLAT_MAX || start + CHUNK >= len || first_unlike(&buffer, 0).is_some() {
             result.write_at(start, &buffer);
         }
     }

@@ -166,3 +166,15 @@ fn a_bad_range_is_refused_whatever_the_key_holds() {
         }
     }
 }
+
+#[test]
+fn the_commands_of_roaring_bitmaps_work_on_strings() {
+    let mut h = Harness::new();
+    assert_eq!(h.effects_of("BITCONVERT a"), "SET a ");
+    h.run("SETBIT a 1 1");
+    assert_eq!(h.effects_of("BITCONVERT a"), "");
+    assert_eq!(h.effects_of("BITROAROP OR b a none"), "BITOP OR b a none");
+    assert_eq!(h.run("GET b"), "$1\r\n@\r\n");
+    h.run("RPUSH l x");
+    assert!(h.run("BITCONVERT l").starts_with("-WRONGTYPE"));
+}

@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 use std::ops::Range;
 
+use fearless_simd::{Level, dispatch};
 use redoubt_keyspace::object::{EMBEDDED_MAX, Object, ValueMut, ValueRef};
 use redoubt_values::Blob;
 
@@ -79,7 +80,8 @@ impl<'a> Text<'a> {
             return 0;
         }
         let (first, last) = ((bits.start >> 3) as usize, ((bits.end - 1) >> 3) as usize);
-        let all: u64 = self.pieces(first..last + 1).map(count_ones).sum();
+        let all: u64 =
+            self.pieces(first..last + 1).map(|piece| dispatch!(Level::new(), _ => count_ones(piece))).sum();
         // Mask the bits outside the range: those before it in the first byte, and those after it in the last.
         let before = self.get(first) & !(0xFF >> (bits.start & 7));
         let behind = self.get(last) & (0x7F >> ((bits.end - 1) & 7));
@@ -95,7 +97,7 @@ impl<'a> Text<'a> {
         if found == 0 {
             at += 1;
             for piece in self.pieces(first + 1..last + 1) {
-                match first_unlike(piece, other) {
+                match dispatch!(Level::new(), _ => first_unlike(piece, other)) {
                     Some(index) => {
                         (at, found) = (at + index, piece[index] ^ other);
                         break;
@@ -110,14 +112,19 @@ impl<'a> Text<'a> {
 }
 
 /// The number of set bits in `bytes`.
+#[inline(always)]
 fn count_ones(bytes: &[u8]) -> u64 {
     let (words, rest) = bytes.as_chunks::<8>();
-    let in_words: u64 = words.iter().map(|word| u64::from(u64::from_ne_bytes(*word).count_ones())).sum();
-    in_words + rest.iter().map(|byte| u64::from(byte.count_ones())).sum::<u64>()
+    let mut ones = 0;
+    for word in words {
+        ones += u64::from(u64::from_ne_bytes(*word).count_ones());
+    }
+    ones + rest.iter().map(|byte| u64::from(byte.count_ones())).sum::<u64>()
 }
 
 /// The offset of the first byte that differs from `byte`.
-fn first_unlike(bytes: &[u8], byte: u8) -> Option<usize> {
+#[inline(always)]
+pub fn first_unlike(bytes: &[u8], byte: u8) -> Option<usize> {
     const STRIDE: usize = 64;
     let alike = |stride: &[u8; STRIDE]| stride.iter().fold(0, |seen, other| seen | (other ^ byte)) == 0;
     let skipped = bytes.as_chunks::<STRIDE>().0.iter().take_while(|stride| alike(stride)).count() * STRIDE;

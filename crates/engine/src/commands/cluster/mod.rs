@@ -163,7 +163,7 @@ pub(super) fn kill_links(cx: &mut Cx<'_>, direction: &[u8], id: &[u8], reply: &m
     Ok(())
 }
 
-fn slot(arg: &[u8]) -> Result<u16, CommandError> {
+pub(super) fn slot(arg: &[u8]) -> Result<u16, CommandError> {
     args::int(arg).ok().and_then(as_slot).ok_or_else(|| refusal("Invalid or out of range slot"))
 }
 

@@ -40,13 +40,14 @@ pub(super) fn scan(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handle
     let fingerprint = run_id.get(..FINGERPRINT_LEN).unwrap_or(run_id);
     let mut found = Vec::new();
     let next = if args[1] == b"0" {
-        Some(start_of(only.unwrap_or(0)))
+        Some(start_of(only.or(filter.slot()).unwrap_or(0)))
     } else {
         let from = position(args[1], fingerprint).ok_or_else(|| refusal("Invalid cursor"))?;
         let first = slot_at(from);
         if only.is_some_and(|only| only != first) {
             return Err(refusal("Cursor slot mismatch with SLOT argument"));
         }
+        let only = only.or(filter.slot().filter(|tagged| *tagged == first));
         let is_beyond = |slot: &u16| only.is_some() || !map.is_of_my_shard(*slot);
         let end = (first + 1..SLOT_COUNT).find(is_beyond).map(start_of);
         let is_within = |position: &u64| end.is_none_or(|end| *position < end);

@@ -38,6 +38,16 @@ impl Cx<'_> {
         &self.engine.figures.command_logs
     }
 
+    /// The latest run of HOTKEYS START.
+    pub(crate) fn hot_keys(&mut self) -> &mut Option<Box<crate::hot_keys::HotKeys>> {
+        &mut self.engine.figures.hot_keys
+    }
+
+    /// The ordinary client that had the most unread replies a few seconds ago.
+    pub(crate) fn slowest_reader(&self) -> Option<&crate::session::Session> {
+        self.engine.clients.sessions.slowest_reader()
+    }
+
     /// The samples of work that took long.
     pub(crate) fn latency(&self) -> &LatencyMonitor {
         &self.engine.figures.latency

@@ -75,10 +75,7 @@ impl ClientHost for Cx<'_> {
     const SPEC: &'static CommandSpec = &table::CLIENT;
 
     fn clients(&self) -> Vec<&Session> {
-        let mut sessions = self.engine.clients.sessions.sorted();
-        let index = sessions.partition_point(|s| s.id < self.session.id);
-        sessions.insert(index, self.session);
-        sessions
+        self.engine.clients.sessions.iter().chain([&*self.session]).collect()
     }
 
     fn client(&self, id: ClientId) -> Option<&Session> {

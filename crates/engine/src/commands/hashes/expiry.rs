@@ -98,7 +98,7 @@ fn set_expiry(
         for &field in fields {
             if !hash.contains(field) {
                 tell(NO_FIELD);
-            } else if !conditions.allow(hash.expiry_ms(field), at_ms) {
+            } else if !condition.is_empty() && !conditions.allow(hash.expiry_ms(field), at_ms) {
                 tell(NOT_ALLOWED);
             } else if deletes {
                 hash.remove(field);

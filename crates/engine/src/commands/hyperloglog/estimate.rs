@@ -9,8 +9,7 @@ const ALPHA: f64 = 0.721_347_520_444_481_7;
 /// Estimates the number of distinct elements from the registers. The steps and their order are the paper's, so that the
 /// rounding is Redis's as well.
 pub fn estimate(registers: &[u8; REGISTERS]) -> u64 {
-    let mut with_value = [0u32; 64];
-    registers.iter().for_each(|register| with_value[usize::from(register & 63)] += 1);
+    let with_value = histogram(registers);
     let m = REGISTERS as f64;
     let full = f64::from(with_value[HASH_BITS + 1]);
     let mut z = m * tau((m - full) / m);
@@ -19,6 +18,23 @@ pub fn estimate(registers: &[u8; REGISTERS]) -> u64 {
     }
     z += m * sigma(f64::from(with_value[0]) / m);
     (ALPHA * m * m / z).round() as u64
+}
+
+/// The number of registers that have each value. Neighbours often have the same, so each of eight is counted in a table of
+/// its own: otherwise an increment would wait for the one before.
+fn histogram(registers: &[u8; REGISTERS]) -> [u32; 64] {
+    let (mut tables, mut all_zero) = ([[0u32; 64]; 8], 0);
+    for eight in registers.as_chunks::<8>().0 {
+        if *eight == [0; 8] {
+            all_zero += 8;
+            continue;
+        }
+        for (table, register) in tables.iter_mut().zip(eight) {
+            table[usize::from(register & 63)] += 1;
+        }
+    }
+    tables[0][0] += all_zero;
+    std::array::from_fn(|value| tables.iter().map(|table| table[value]).sum())
 }
 
 /// The paper's sigma function: the sum's term for the share of registers that are still zero.

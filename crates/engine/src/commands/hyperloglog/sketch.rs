@@ -9,6 +9,8 @@
 //! a byte first; the sparse one has runs of equal registers ([`super::sparse`]) and becomes dense for good when it gets
 //! too long.
 
+use fearless_simd::{Level, dispatch};
+
 use super::sparse;
 
 /// The number of bits of an element's hash that select its register.
@@ -113,14 +115,15 @@ impl Sketch {
         }
         let mut registers = [0; REGISTERS];
         self.merge_into(&mut registers)?;
-        let mut bytes = vec![0; Self::DENSE_BYTES];
-        bytes[..Self::HEADER].copy_from_slice(&self.bytes[..Self::HEADER]);
-        bytes[4] = Encoding::Dense as u8;
-        for (index, count) in registers.iter().enumerate().filter(|(_, count)| **count > 0) {
-            raise_dense(&mut bytes, index, *count);
-        }
-        self.bytes = bytes;
+        self.set_dense(&registers);
         Ok(())
+    }
+
+    /// Replaces all registers, in the dense encoding. The cached estimate stays.
+    pub fn set_dense(&mut self, registers: &[u8; REGISTERS]) {
+        self.bytes.resize(Self::DENSE_BYTES, 0);
+        self.bytes[4] = Encoding::Dense as u8;
+        dispatch!(Level::new(), _ => pack(registers, &mut self.bytes[Self::HEADER..]));
     }
 
     /// Raises each of the given registers to this sketch's value, where that is higher.
@@ -132,21 +135,15 @@ impl Sketch {
                 for run in sparse::runs(packed) {
                     let run = run?;
                     let (here, behind) = left.split_at_mut_checked(run.len).ok_or(Corrupt)?;
-                    here.iter_mut().for_each(|register| *register = run.value.max(*register));
+                    if run.value > 0 {
+                        here.iter_mut().for_each(|register| *register = run.value.max(*register));
+                    }
                     left = behind;
                 }
                 if left.is_empty() { Ok(()) } else { Err(Corrupt) }
             }
             Encoding::Dense => {
-                // Three bytes hold four registers.
-                for (four, &[a, b, c]) in
-                    registers.as_chunks_mut::<4>().0.iter_mut().zip(packed.as_chunks().0)
-                {
-                    let values = [a & 63, (a >> 6 | b << 2) & 63, (b >> 4 | c << 4) & 63, c >> 2];
-                    four.iter_mut()
-                        .zip(values)
-                        .for_each(|(register, value)| *register = value.max(*register));
-                }
+                dispatch!(Level::new(), _ => merge_packed(packed, registers));
                 Ok(())
             }
         }
@@ -164,6 +161,25 @@ impl Sketch {
             })
             .collect();
         words.join(" ")
+    }
+}
+
+/// Writes registers in the dense encoding, where three bytes hold four.
+#[inline(always)]
+fn pack(registers: &[u8; REGISTERS], packed: &mut [u8]) {
+    for (three, &[a, b, c, d]) in packed.as_chunks_mut::<3>().0.iter_mut().zip(registers.as_chunks().0) {
+        *three = [a | b << 6, b >> 2 | c << 4, c >> 4 | d << 2];
+    }
+}
+
+/// Raises each register to its value in the dense encoding, where that is higher.
+#[inline(always)]
+fn merge_packed(packed: &[u8], registers: &mut [u8; REGISTERS]) {
+    for (four, &[a, b, c]) in registers.as_chunks_mut::<4>().0.iter_mut().zip(packed.as_chunks().0) {
+        four[0] = four[0].max(a & 63);
+        four[1] = four[1].max((a >> 6 | b << 2) & 63);
+        four[2] = four[2].max((b >> 4 | c << 4) & 63);
+        four[3] = four[3].max(c >> 2);
     }
 }
 

@@ -11,6 +11,7 @@ use redoubt_wire::resp::reply::Reply;
 
 use super::write_members;
 use crate::commands::args::is;
+use crate::commands::difference::Subtrahend;
 use crate::commands::hyperloglog::estimate_distinct;
 use crate::commands::lists::reply_entry;
 use crate::commands::work::READ_AT_ONCE;
@@ -33,9 +34,25 @@ fn sets(cx: &mut Cx<'_>, keys: &[&[u8]]) -> Result<Sets, CommandError> {
     needed.map(|(_, key)| Ok(cx.read(key).map(as_set).transpose()?.cloned())).collect()
 }
 
-/// The number of members that a set operation has to visit.
-fn members(sets: &Sets) -> usize {
-    sets.iter().flatten().map(Set::len).sum()
+/// The sets of a difference; none if the first is also among the others.
+fn sets_to_subtract(cx: &mut Cx<'_>, keys: &[&[u8]]) -> Result<Sets, CommandError> {
+    let sets = sets(cx, keys)?;
+    Ok(if keys[1..].contains(&keys[0]) { Vec::new() } else { sets })
+}
+
+/// The number of members that an operation visits at most, if it visits `most` of each set at most.
+fn visits(sets: &Sets, most: usize) -> usize {
+    sets.iter().flatten().map(|set| set.len().min(most)).sum()
+}
+
+/// The number of members that an intersection visits at most.
+fn visits_to_intersect(sets: &Sets) -> usize {
+    visits(sets, sets.iter().map(|set| set.as_ref().map_or(0, Set::len)).min().unwrap_or(0))
+}
+
+/// The number of members that a difference visits at most.
+fn visits_to_subtract(sets: &Sets) -> usize {
+    visits(sets, sets.iter().take(1).flatten().map(Set::len).sum())
 }
 
 /// An empty set that starts in the encoding for integers.
@@ -62,17 +79,22 @@ fn union(sets: &Sets, limits: &SetLimits, budget: Budget) -> Result<Set, Command
     set_of(sets.iter().flatten().flat_map(Set::iter), limits, budget)
 }
 
-/// The members that only the first set has.
-fn only_in_first(sets: &Sets) -> impl Iterator<Item = Entry<'_>> {
-    let mut others: Vec<&Set> = sets.iter().skip(1).flatten().collect();
-    // Check large sets first: they are more likely to contain a member.
-    others.sort_by_key(|set| std::cmp::Reverse(set.len()));
-    let first = sets.iter().take(1).flatten().flat_map(Set::iter);
-    first.filter(move |member| member.with_bytes(|member| !others.iter().any(|set| set.contains(member))))
+/// The first `most` members of the first set, without those that another set has.
+fn only_in_first<'a>(
+    sets: &'a Sets,
+    most: usize,
+    budget: &mut Budget,
+) -> Result<impl Iterator<Item = Entry<'a>> + use<'a>, CommandError> {
+    let mut members = None;
+    if let [Some(first), others @ ..] = &sets[..] {
+        let others = Subtrahend::new(first, most, others.iter().flatten(), budget)?;
+        members = Some(first.iter().take(most).filter(move |member| !others.has(*member)));
+    }
+    Ok(members.into_iter().flatten())
 }
 
-fn difference(sets: &Sets, limits: &SetLimits, budget: Budget) -> Result<Set, CommandError> {
-    set_of(only_in_first(sets), limits, budget)
+fn difference(sets: &Sets, limits: &SetLimits, mut budget: Budget) -> Result<Set, CommandError> {
+    set_of(only_in_first(sets, usize::MAX, &mut budget)?, limits, budget)
 }
 
 /// The size of the union, or `most` if that is less.
@@ -104,16 +126,13 @@ fn write_result(result: Result<Set, CommandError>, reply: &mut Reply) {
     }
 }
 
-/// Calls `visit` with the members that all sets have, until it returns false.
-fn intersect(sets: &Sets, mut visit: impl FnMut(Entry<'_>) -> bool) {
-    let Some(mut sets) = sets.iter().map(Option::as_ref).collect::<Option<Vec<&Set>>>() else { return };
-    sets.sort_by_key(|set| set.len());
-    let Some((smallest, others)) = sets.split_first() else { return };
-    for member in smallest.iter() {
-        if member.with_bytes(|member| others.iter().all(|set| set.contains(member))) && !visit(member) {
-            return;
-        }
-    }
+/// The first `most` members of the smallest set, without those that another set lacks.
+fn in_all(sets: &Sets, most: usize) -> impl Iterator<Item = Entry<'_>> {
+    let mut others = sets.iter().map(Option::as_ref).collect::<Option<Vec<&Set>>>().unwrap_or_default();
+    others.sort_by_key(|set| set.len());
+    let smallest = (!others.is_empty()).then(|| others.remove(0));
+    let members = smallest.into_iter().flat_map(Set::iter).take(most);
+    members.filter(move |member| member.with_bytes(|member| others.iter().all(|set| set.contains(member))))
 }
 
 /// The members that all sets have, in the encoding that SINTERSTORE stores.
@@ -123,56 +142,56 @@ fn intersection(sets: &Sets, limits: &SetLimits) -> Set {
         Some(set) if set.as_intset().is_none() => Set::for_member(b"", 0, limits),
         _ => nothing(limits),
     };
-    intersect(sets, |member| {
+    for member in in_all(sets, usize::MAX) {
         member.with_bytes(|member| result.add(member, limits));
-        true
-    });
+    }
     result.become_intset(limits);
     result
 }
 
-/// Replies with the result of `find` on the sets at the command's keys.
+/// Replies with the result of `find`, which visits at most this many members of the sets.
 fn answer(
     cx: &mut Cx<'_>,
-    args: &[&[u8]],
+    sets: Sets,
+    visits: usize,
     find: impl Fn(&Sets, &mut Reply) + Send + Sync + 'static,
     reply: &mut Reply,
 ) -> Handled {
-    let sets = sets(cx, args)?;
-    let members = members(&sets);
-    if members <= READ_AT_ONCE {
+    if visits <= READ_AT_ONCE {
         find(&sets, reply);
     } else {
-        cx.read_all(sets, members, find, reply);
+        cx.read_all(sets, visits, find, reply);
     }
     Ok(())
 }
 
 /// SUNION key …
 pub(super) fn sunion(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
-    let (limits, budget) = (cx.settings().set_limits(), cx.budget());
-    answer(cx, &args[1..], move |sets, reply| write_result(union(sets, &limits, budget), reply), reply)
+    let (limits, budget, sets) = (cx.settings().set_limits(), cx.budget(), sets(cx, &args[1..])?);
+    let visits = visits(&sets, usize::MAX);
+    answer(cx, sets, visits, move |sets, reply| write_result(union(sets, &limits, budget), reply), reply)
 }
 
 /// SDIFF key …
 pub(super) fn sdiff(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
-    let (limits, budget) = (cx.settings().set_limits(), cx.budget());
-    answer(cx, &args[1..], move |sets, reply| write_result(difference(sets, &limits, budget), reply), reply)
+    let (limits, budget, sets) = (cx.settings().set_limits(), cx.budget(), sets_to_subtract(cx, &args[1..])?);
+    let visits = visits_to_subtract(&sets);
+    answer(cx, sets, visits, move |sets, reply| write_result(difference(sets, &limits, budget), reply), reply)
 }
 
 /// SINTER key …
 pub(super) fn sinter(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     let find = |sets: &Sets, reply: &mut Reply| {
-        let start = reply.deferred();
-        let mut found = 0;
-        intersect(sets, |member| {
+        let (start, mut found) = (reply.deferred(), 0);
+        for member in in_all(sets, usize::MAX) {
             reply_entry(member, reply);
             found += 1;
-            true
-        });
+        }
         reply.set_set_len(start, found);
     };
-    answer(cx, &args[1..], find, reply)
+    let sets = sets(cx, &args[1..])?;
+    let visits = visits_to_intersect(&sets);
+    answer(cx, sets, visits, find, reply)
 }
 
 /// The arguments of the commands that count: numkeys key … [APPROX] [LIMIT limit].
@@ -213,24 +232,45 @@ impl<'a> Counting<'a> {
     }
 }
 
+/// Replies with a count that stops at `most`. `count` is told how many members of one set it may go through. A small limit
+/// is often reached after a few, so those are tried first.
+fn answer_count(
+    cx: &mut Cx<'_>,
+    (sets, visits): (Sets, usize),
+    most: usize,
+    count: impl Fn(&Sets, usize) -> Result<usize, CommandError> + Send + Sync + 'static,
+    reply: &mut Reply,
+) -> Handled {
+    let few = READ_AT_ONCE / sets.len().max(1);
+    if visits > READ_AT_ONCE && most <= few && count(&sets, few)? == most {
+        reply.integer(most as i64);
+        return Ok(());
+    }
+    answer(cx, sets, visits, move |sets, reply| write_count(count(sets, usize::MAX), reply), reply)
+}
+
+fn write_count(count: Result<usize, CommandError>, reply: &mut Reply) {
+    match count {
+        Ok(count) => reply.integer(count as i64),
+        Err(error) => reply.error(&error.0),
+    }
+}
+
 /// SINTERCARD numkeys key … [LIMIT limit].
 pub(super) fn sintercard(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     let Counting { keys, most, .. } = Counting::parse(args, false)?;
-    let find = move |sets: &Sets, reply: &mut Reply| {
-        let mut found = 0;
-        intersect(sets, |_| {
-            found += 1;
-            found < most
-        });
-        reply.integer(found as i64);
-    };
-    answer(cx, keys, find, reply)
+    let sets = sets(cx, keys)?;
+    let visits = visits_to_intersect(&sets);
+    answer_count(cx, (sets, visits), most, move |sets, few| Ok(in_all(sets, few).take(most).count()), reply)
 }
 
 /// SDIFFCARD numkeys key … [LIMIT limit].
 pub(super) fn sdiffcard(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     let Counting { keys, most, .. } = Counting::parse(args, false)?;
-    answer(cx, keys, move |sets, reply| reply.integer(only_in_first(sets).take(most).count() as i64), reply)
+    let (sets, budget) = (sets_to_subtract(cx, keys)?, cx.budget());
+    let visits = visits_to_subtract(&sets);
+    let count = move |sets: &Sets, few| Ok(only_in_first(sets, few, &mut { budget })?.take(most).count());
+    answer_count(cx, (sets, visits), most, count, reply)
 }
 
 /// SUNIONCARD numkeys key … [APPROX] [LIMIT limit].
@@ -243,12 +283,11 @@ pub(super) fn sunioncard(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> 
         } else {
             count_union(sets, most, &limits, budget)
         };
-        match count {
-            Ok(count) => reply.integer(count as i64),
-            Err(error) => reply.error(&error.0),
-        }
+        write_count(count, reply);
     };
-    answer(cx, keys, find, reply)
+    let sets = sets(cx, keys)?;
+    let visits = visits(&sets, if is_approximate { usize::MAX } else { most });
+    answer(cx, sets, visits, find, reply)
 }
 
 /// Stores `result` at `key`, replacing any old value; an empty result deletes the key.
@@ -274,7 +313,8 @@ pub(super) fn sunionstore(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) ->
 
 /// SDIFFSTORE destination key …
 pub(super) fn sdiffstore(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
-    let result = difference(&sets(cx, &args[2..])?, &cx.settings().set_limits(), Budget::UNLIMITED)?;
+    let result =
+        difference(&sets_to_subtract(cx, &args[2..])?, &cx.settings().set_limits(), Budget::UNLIMITED)?;
     store(cx, args, result, "sdiffstore", reply)
 }
 

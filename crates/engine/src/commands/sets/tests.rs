@@ -157,3 +157,53 @@ fn unions_and_differences_are_counted_up_to_a_limit() {
     h.run(&format!("PFADD sketch{members}"));
     assert_eq!(h.run("SUNIONCARD 1 many APPROX"), h.run("PFCOUNT sketch"));
 }
+
+#[test]
+fn large_sets_are_combined_at_once_if_few_members_decide() {
+    let mut h = Harness::new();
+    for (key, from) in [("a", 0), ("b", 3000)] {
+        h.run(&format!("SADD {key}{}", String::from_iter((from..from + 9000).map(|n| format!(" m{n}")))));
+    }
+    h.run("SADD one m1");
+    for (line, expected) in [
+        ("SINTERCARD 2 a b LIMIT 10", ":10\r\n"),
+        ("SDIFFCARD 2 a b LIMIT 10", ":10\r\n"),
+        ("SUNIONCARD 2 a b LIMIT 10", ":10\r\n"),
+        ("SINTER a none b", "*0\r\n"),
+        ("SINTER a one", "*1\r\n$2\r\nm1\r\n"),
+        ("SDIFF one b", "*1\r\n$2\r\nm1\r\n"),
+        ("SDIFF a b a", "*0\r\n"),
+    ] {
+        assert_eq!(h.run(line), expected, "{line}");
+    }
+    // The first members do not reach these limits, so all are counted. A transaction does that without a task.
+    for line in [
+        "MULTI",
+        "SINTERCARD 2 a b LIMIT 2000",
+        "SDIFFCARD 2 a b LIMIT 2000",
+        "SDIFFCARD 3 a b one LIMIT 3000",
+    ] {
+        h.run(line);
+    }
+    assert_eq!(h.run("EXEC"), "*3\r\n:2000\r\n:2000\r\n:2999\r\n");
+}
+
+#[test]
+fn a_pop_of_most_members_returns_and_replicates_exactly_those_that_go() {
+    let (mut h, mut replica) = (Harness::new(), Harness::new());
+    let add = format!("SADD s{}", String::from_iter((0..3000).map(|n| format!(" m{n}"))));
+    assert_eq!(h.run(&add), replica.run(&add));
+    let sorted = |reply: String| {
+        let mut members =
+            Vec::from_iter(reply.lines().filter(|line| line.starts_with('m')).map(String::from));
+        members.sort();
+        members
+    };
+    let (all, popped) = (sorted(h.run("SMEMBERS s")), h.run("SPOP s 2000"));
+    assert!(popped.starts_with("*2000\r\n") && sorted(popped + &h.run("SMEMBERS s")) == all);
+    h.run(&add);
+    h.effects_of("SPOP s 2990").split("; ").for_each(|effect| drop(replica.run(effect)));
+    let left = sorted(h.run("SMEMBERS s"));
+    assert!(left.len() == 10 && left == sorted(replica.run("SMEMBERS s")), "{left:?}");
+    assert_eq!(h.run("OBJECT ENCODING s"), "$9\r\nhashtable\r\n");
+}

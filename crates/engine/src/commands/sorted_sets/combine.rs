@@ -10,6 +10,7 @@ use redoubt_wire::resp::reply::Reply;
 
 use super::super::Cx;
 use super::super::args::{self, is};
+use super::super::difference::{Operand, Subtrahend};
 use super::{float, reply_members};
 use crate::error::{CommandError, Handled, SYNTAX, WRONG_TYPE};
 use crate::room::Budget;
@@ -107,6 +108,20 @@ impl<'a> Members<'a> {
         };
         let set = set.into_iter().flat_map(|set| set.iter().map(|member| (member, 1.0)));
         set.chain(sorted.into_iter().flat_map(SortedSet::iter))
+    }
+}
+
+impl<'a> Operand<'a> for Members<'a> {
+    fn size(self) -> usize {
+        self.len()
+    }
+
+    fn has(self, member: &[u8]) -> bool {
+        self.score(member).is_some()
+    }
+
+    fn members(self) -> impl Iterator<Item = Entry<'a>> {
+        self.iter().map(|(member, _)| member)
     }
 }
 
@@ -235,14 +250,14 @@ fn combine<'a>(
                 .collect::<Result<_, _>>()?
         }
         Operation::Difference => {
-            let in_no_other = |(member, _): &(Cow<'a, [u8]>, f64)| {
-                !sources[1..].iter().any(|source| source.members.score(member).is_some())
-            };
-            let members = first.members.iter().map(|(member, score)| (member.to_bytes(), score));
-            members
-                .filter(in_no_other)
-                .map(|it| budget.spend(MEMBER_BYTES).map(|()| it))
-                .collect::<Result<_, _>>()?
+            let others = sources[1..].iter().map(|source| source.members);
+            let (others, mut rest) =
+                (Subtrahend::new(first.members, usize::MAX, others, &mut budget)?, Vec::new());
+            for (member, score) in first.members.iter().filter(|(member, _)| !others.has(*member)) {
+                budget.spend(MEMBER_BYTES)?;
+                rest.push((member.to_bytes(), score));
+            }
+            rest
         }
     };
     result.sort_unstable_by(order);

@@ -32,7 +32,7 @@ impl End {
     }
 
     /// The command that takes members from this end, which is also the name of its event.
-    fn command(self) -> &'static str {
+    pub(super) fn command(self) -> &'static str {
         match self {
             End::Min => "zpopmin",
             End::Max => "zpopmax",
@@ -63,7 +63,7 @@ impl Popped {
         self.reply_pairs(reply);
     }
 
-    fn reply_pairs(&self, reply: &mut Reply) {
+    pub(super) fn reply_pairs(&self, reply: &mut Reply) {
         for (member, score) in &self.0 {
             reply.array(2);
             reply.bulk(member);

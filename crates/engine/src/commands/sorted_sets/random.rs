@@ -10,7 +10,7 @@ use super::super::Cx;
 use super::super::args::{self, is};
 use super::super::collection_scan::{Scan, cursor, empty};
 use super::super::lists::reply_entry;
-use super::super::random::{Draws, repeat};
+use super::super::random::{Draws, draw, repeat};
 use super::super::work::READ_AT_ONCE;
 use super::{reply_member, reply_members};
 use crate::error::{Handled, OUT_OF_RANGE, SYNTAX};
@@ -50,11 +50,8 @@ pub(super) fn zrandmember(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) ->
             Draws::Repeated(_) => {
                 // Write only the array's header; the draws append the members.
                 reply_members(std::iter::empty(), count, with_scores, reply);
-                repeat(count, start, reply, |reply| {
-                    set.random(&mut rng)
-                        .into_iter()
-                        .for_each(|drawn| reply_member(drawn, with_scores, reply));
-                });
+                let write = |drawn, reply: &mut Reply| reply_member(drawn, with_scores, reply);
+                repeat(count, start, reply, draw(set.len(), set.by_rank(count), rng, write));
             }
         }
     };
@@ -75,9 +72,12 @@ pub(super) fn zscan(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handl
     scan.answer(reply, |scan, reply| {
         set.scan(cursor, scan.count, |member, score| {
             if !with_scores {
-                return scan.visit(member, &[], reply);
+                return scan.visit(member, reply);
             }
-            let mut visit = |text: &str| scan.visit(member, &[Entry::Str(text.as_bytes())], reply);
+            if !scan.wants(member) {
+                return;
+            }
+            let mut visit = |text: &str| scan.add(member, &[Entry::Str(text.as_bytes())], reply);
             // Redis prints a score as it is stored in a listpack, and any other score with 17 digits.
             match set.as_listpack() {
                 Some(_) => visit(DoubleText::new(score).as_str()),
@@ -91,6 +91,9 @@ pub(super) fn zscan(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handl
 fn seventeen_digits(value: f64) -> String {
     if value.is_infinite() || value == 0.0 {
         return format!("{value}");
+    }
+    if value.fract() == 0.0 && value.abs() < 1e17 {
+        return itoa::Buffer::new().format(value as i64).into();
     }
     let scientific = format!("{value:.16e}");
     let (mantissa, exponent) = scientific.split_once('e').unwrap_or((&scientific, "0"));

@@ -70,7 +70,7 @@ impl<'a> Span<'a> {
 }
 
 /// Parses the two bounds of a range of scores.
-fn scores<'a>(min: &[u8], max: &[u8]) -> Result<(Bound<'a>, Bound<'a>), CommandError> {
+pub(super) fn scores<'a>(min: &[u8], max: &[u8]) -> Result<(Bound<'a>, Bound<'a>), CommandError> {
     let place = |item: &[u8], is_max: bool| {
         let (exclusive, number) = match item {
             [b'(', number @ ..] => (true, number),

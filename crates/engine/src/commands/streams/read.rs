@@ -368,14 +368,14 @@ impl Reader<'_> {
         // An entry that is delivered from now on needs `min_idle_ms` to become idle, so no earlier retry is needed for
         // it.
         let mut retry_ms = self.now_ms + min_idle_ms.min(CLAIM_RETRY_MS);
-        let mut idle = Vec::new();
+        let (mut idle, mut exists) = (Vec::new(), log.finder());
         for pending in group.pending_by_time() {
             let due_ms = pending.delivered_ms.saturating_add(min_idle_ms);
             if idle.len() == count || due_ms > self.now_ms && min_idle_ms > 0 && !pending.is_released() {
                 retry_ms = retry_ms.min(due_ms);
                 break;
             }
-            if log.entry(pending.id).is_some() {
+            if exists(pending.id) {
                 idle.push(pending.clone());
             }
         }

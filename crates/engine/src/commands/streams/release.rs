@@ -75,8 +75,8 @@ pub fn xnack(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     let (log, group) = as_stream_mut(&mut object)?.with_group(name).ok_or_else(|| no_group(key, name, ""))?;
     let options = Options::parse(args[3], &args[4..])?;
     let (mut changes, mut dropped, mut count) = (GroupChanges::default(), Vec::new(), 0);
-    for id in options.ids {
-        let exists = log.entry(id).is_some();
+    let exist = Vec::from_iter(options.ids.iter().copied().map(log.finder()));
+    for (id, exists) in options.ids.into_iter().zip(exist) {
         let before = match group.pending().get(id) {
             Some(pending) => pending.deliveries,
             None if options.force && exists => 0,

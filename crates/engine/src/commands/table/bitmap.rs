@@ -128,6 +128,34 @@ pub static BITOP: CommandSpec = command(
     key("key", 1).multiple(),
 ]);
 
+/// The spec of `BITCONVERT`.
+pub static BITCONVERT: CommandSpec = command(
+    "bitconvert",
+    2,
+    Group::Bitmap,
+    "8.12.0",
+    "O(1)",
+    "Creates an empty bitmap unless there is one. A Redis master sends it where it makes a roaring bitmap.",
+)
+.flags(flags![WRITE DENYOOM NOSCRIPT])
+.acl(acl![BITMAP])
+.keys(&[key_at(1, access![RW ACCESS UPDATE])])
+.args(&[key("key", 0)]);
+
+/// The spec of `BITROAROP`.
+pub static BITROAROP: CommandSpec = command(
+    "bitroarop",
+    -4,
+    Group::Bitmap,
+    "8.12.0",
+    "O(N) in the bytes of all strings",
+    "Does what BITOP does. A Redis master sends it where the result is a roaring bitmap.",
+)
+.flags(flags![WRITE DENYOOM NOSCRIPT])
+.acl(acl![BITMAP])
+.keys(&[key_at(2, access![OW UPDATE]), keys_from(3, -1, 1, access![RO ACCESS])])
+.args(&[string("operation"), key("destkey", 0), key("key", 1).multiple()]);
+
 /// The spec of `BITPOS`.
 pub static BITPOS: CommandSpec = command(
     "bitpos",

@@ -2,7 +2,7 @@
 
 use crate::commands::keys::{access, key_at};
 use crate::commands::spec::{
-    Argument, CommandSpec, Group, command, flag, flags, integer, key, one_of, string,
+    Argument, CommandSpec, Group, block, command, flag, flags, integer, key, one_of, string,
 };
 
 /// The spec of `COMMANDLOG`.
@@ -74,6 +74,68 @@ pub static HISTORY: CommandSpec = command(
 )
 .flags(flags![ADMIN NOSCRIPT LOADING STALE])
 .tips(&["nondeterministic_output"]);
+
+/// The spec of `HOTKEYS`.
+pub static HOTKEYS: CommandSpec = command(
+    "hotkeys",
+    -2,
+    Group::Server,
+    "8.6.0",
+    "Depends on the subcommand",
+    "Groups the commands that find the busiest keys.",
+)
+.subcommands(&[&HOTKEYS_GET, &HOTKEYS_HELP, &HOTKEYS_RESET, &HOTKEYS_START, &HOTKEYS_STOP]);
+
+/// The spec of `HOTKEYS GET`.
+pub static HOTKEYS_GET: CommandSpec = command(
+    "get",
+    2,
+    Group::Server,
+    "8.6.0",
+    "O(1)",
+    "Shows the keys that have taken the most time or traffic.",
+)
+.of("hotkeys")
+.flags(flags![ADMIN NOSCRIPT])
+.tips(&["nondeterministic_output", "request_policy:special", "response_policy:special"]);
+
+/// The spec of `HOTKEYS HELP`.
+pub static HOTKEYS_HELP: CommandSpec =
+    command("help", 2, Group::Server, "8.6.0", "O(1)", "Explains the subcommands of HOTKEYS.")
+        .of("hotkeys")
+        .flags(flags![LOADING STALE]);
+
+/// The spec of `HOTKEYS RESET`.
+pub static HOTKEYS_RESET: CommandSpec =
+    command("reset", 2, Group::Server, "8.6.0", "O(1)", "Forgets the busiest keys.")
+        .of("hotkeys")
+        .flags(flags![ADMIN NOSCRIPT])
+        .tips(&["request_policy:special"]);
+
+/// The spec of `HOTKEYS START`.
+pub static HOTKEYS_START: CommandSpec =
+    command("start", -2, Group::Server, "8.6.0", "O(1)", "Begins to look for the busiest keys.")
+        .of("hotkeys")
+        .flags(flags![ADMIN NOSCRIPT])
+        .tips(&["request_policy:special"])
+        .args(&[
+            block(
+                "metrics",
+                &[integer("count"), flag("cpu", "CPU").optional(), flag("net", "NET").optional()],
+            )
+            .token("METRICS"),
+            integer("k").token("COUNT").optional(),
+            integer("seconds").token("DURATION").optional(),
+            integer("ratio").token("SAMPLE").optional(),
+            block("slots", &[integer("count"), integer("slot").multiple()]).token("SLOTS").optional(),
+        ]);
+
+/// The spec of `HOTKEYS STOP`.
+pub static HOTKEYS_STOP: CommandSpec =
+    command("stop", 2, Group::Server, "8.6.0", "O(1)", "Stops looking for the busiest keys.")
+        .of("hotkeys")
+        .flags(flags![ADMIN NOSCRIPT])
+        .tips(&["request_policy:special"]);
 
 /// The spec of `LATENCY`.
 pub static LATENCY: CommandSpec = command(

@@ -220,6 +220,72 @@ pub static ZLEXCOUNT: CommandSpec = command(
 .keys(&[key_at(1, access![RO ACCESS])])
 .args(&[key("key", 0), string("min"), string("max")]);
 
+/// The spec of `BZMOVE`.
+pub static BZMOVE: CommandSpec = command(
+    "bzmove",
+    -5,
+    Group::SortedSet,
+    "8.12.0",
+    "O(M*log(N)) for M members moved",
+    "Moves the members with the lowest or highest scores to another sorted set, and waits until there is one.",
+)
+.flags(flags![WRITE DENYOOM BLOCKING])
+.acl(acl![SORTEDSET])
+.keys(&[key_at(1, access![RW ACCESS DELETE]), key_at(2, access![RW UPDATE])])
+.args(&[
+    key("source", 0),
+    key("destination", 1),
+    one_of("where", &[flag("min", "MIN"), flag("max", "MAX")]),
+    arg("timeout", ArgumentType::Double),
+    integer("count").token("COUNT").optional(),
+]);
+
+/// The spec of `ZMOVE`.
+pub static ZMOVE: CommandSpec = command(
+    "zmove",
+    -4,
+    Group::SortedSet,
+    "8.12.0",
+    "O(M*log(N)) for M members moved",
+    "Moves the members with the lowest or highest scores, or with scores in a range, to another sorted set.",
+)
+.flags(flags![WRITE DENYOOM])
+.acl(acl![SORTEDSET])
+.keys(&[key_at(1, access![RW ACCESS DELETE]), key_at(2, access![RW UPDATE])])
+.args(&[
+    key("source", 0),
+    key("destination", 1),
+    one_of(
+        "where",
+        &[
+            flag("min", "MIN"),
+            flag("max", "MAX"),
+            block("range", &[arg("score-min", ArgumentType::Double), arg("score-max", ArgumentType::Double)])
+                .token("BYSCORE"),
+        ],
+    ),
+    integer("count").token("COUNT").optional(),
+]);
+
+/// The spec of `ZMOVEMEMBER`.
+pub static ZMOVEMEMBER: CommandSpec = command(
+    "zmovemember",
+    -6,
+    Group::SortedSet,
+    "8.12.0",
+    "O(M*log(N)) for M members given",
+    "Moves the named members to another sorted set.",
+)
+.flags(flags![WRITE DENYOOM])
+.acl(acl![SORTEDSET])
+.keys(&[key_at(1, access![RW ACCESS DELETE]), key_at(2, access![RW UPDATE])])
+.args(&[
+    key("source", 0),
+    key("destination", 1),
+    one_of("condition", &[flag("nx", "NX"), flag("xx", "XX")]).optional(),
+    block("members", &[integer("num-members"), string("member").multiple()]).token("MEMBERS"),
+]);
+
 /// The spec of `ZMPOP`.
 pub static ZMPOP: CommandSpec = command(
     "zmpop",
