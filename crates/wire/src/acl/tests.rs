@@ -45,7 +45,7 @@ fn made(rules: &str) -> User {
 }
 
 fn described(rules: &str) -> String {
-    String::from_utf8(made(rules).description()).unwrap()
+    String::from_utf8(made(rules).description().to_vec()).unwrap()
 }
 
 fn commands(rules: &str) -> String {
