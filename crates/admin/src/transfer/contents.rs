@@ -14,6 +14,10 @@ use crate::Result;
 /// A size in bytes, and the name of the key that has it.
 pub type Extreme = (u64, Vec<u8>);
 
+/// What becomes of keys that BLESS protects from eviction.
+pub const WITHOUT_MARKS: &str =
+    "The target gets them without that mark, so keep its maxmemory-policy at noeviction.";
+
 /// The most names that are noted of the keys of one type that no node holds.
 const MOST_NAMES: usize = 100;
 
@@ -133,10 +137,7 @@ impl Contents {
     /// The warning that the keys lose the marks of BLESS, if they have any.
     pub fn lost_marks(&self) -> Option<String> {
         let key = self.blessed.as_ref()?.escape_ascii();
-        Some(format!(
-            "BLESS protects keys from eviction, such as '{key}'. The target gets them without that mark, so keep its \
-             maxmemory-policy at noeviction."
-        ))
+        Some(format!("BLESS protects keys from eviction, such as '{key}'. {WITHOUT_MARKS}"))
     }
 
     /// The slots that have keys.

@@ -9,6 +9,7 @@ use redoubt_admin::deployment::{Mode, marks};
 use redoubt_admin::link::info::{CLOCK_TOLERANCE_MS, Info, Role, release};
 use redoubt_admin::link::{Address, Link, fields};
 use redoubt_admin::terminal::joined;
+use redoubt_admin::transfer::contents::WITHOUT_MARKS;
 use redoubt_admin::transfer::fit::{Fit, demand_none};
 use redoubt_admin::transfer::spool::{Command, Cursor};
 use redoubt_admin::transfer::target::{Target, describe};
@@ -224,7 +225,8 @@ pub fn warn_of_missing_commands(job: &Move<'_>, from: &Side, source: &[Shard]) -
         match from.connect(&address).and_then(|link| link.info("INFO commandstats")) {
             Ok(info) => {
                 for (name, calls) in info.calls {
-                    if calls > 0 && lacks(&name.to_lowercase()) {
+                    // `verify` sends SPEXPIRETIME. A client that needs it also sets such times, which is listed.
+                    if calls > 0 && lacks(&name.to_lowercase()) && name != "spexpiretime" {
                         // A write counts on each replica too.
                         let most = missing.entry(name.to_uppercase().replace('|', " ")).or_default();
                         *most = calls.max(*most);
@@ -285,6 +287,14 @@ pub fn warn_of_scripts_left_behind(job: &Move<'_>, source: &[Shard]) {
             "[WARNING] The source does not hand out its cached scripts ({count}). If an application does not load a \
              script again after NOSCRIPT, send SCRIPT LOAD to the target's masters before it switches."
         ));
+    }
+}
+
+/// Warns if a scan is to read keys that BLESS protects. Unlike a snapshot, DUMP does not show which they are.
+pub fn warn_of_unseen_marks(job: &Move<'_>, source: &[Shard]) {
+    let count: u64 = source.iter().map(|shard| shard.info.blessed_keys).sum();
+    if job.args.scan && count > 0 {
+        job.say(format_args!("[WARNING] BLESS protects {count} keys from eviction. {WITHOUT_MARKS}"));
     }
 }
 

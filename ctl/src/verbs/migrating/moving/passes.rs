@@ -130,6 +130,7 @@ impl<'a> Passes<'a> {
         }
         check::warn_of_missing_commands(job, &source.side, &shards)?;
         check::warn_of_scripts_left_behind(job, &shards);
+        check::warn_of_unseen_marks(job, &shards);
         let stays_writable = refusal::stays_writable(job, &shards)?;
         if stays_writable {
             job.say(
