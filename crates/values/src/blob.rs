@@ -105,6 +105,20 @@ impl Blob {
         }
     }
 
+    /// Appends bytes to the string. A whole chunk behind whole chunks is taken as it is, without a copy.
+    pub fn append_owned(&mut self, bytes: Vec<u8>) {
+        match &mut self.repr {
+            Repr::Chunked(rope)
+                if bytes.len() == CHUNK
+                    && bytes.capacity() == CHUNK
+                    && rope.weight().is_multiple_of(CHUNK) =>
+            {
+                rope.push_back(Chunk(bytes));
+            }
+            _ => self.append(&bytes),
+        }
+    }
+
     /// Overwrites from `offset` on, growing as needed; a gap before `offset` reads as zero bytes.
     /// Zeros cost no memory of their own: all whole chunks of them are one shared chunk.
     pub fn write_at(&mut self, offset: usize, bytes: &[u8]) {

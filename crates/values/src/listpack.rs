@@ -288,6 +288,12 @@ impl ListPack {
         (index < self.len()).then(|| decode(&self.bytes, self.offset_of(index)))
     }
 
+    /// The elements of a range of indexes, which must lie within the listpack. Each end is found by the shorter walk.
+    pub fn iter_range(&self, range: std::ops::Range<usize>) -> Iter<'_> {
+        let rest = self.iter_from(range.start);
+        Iter { back: rest.offset_of(range.len()), left: range.len(), ..rest }
+    }
+
     /// Like [`Self::get`], for this many lookups. For more than a few, one walk lists all elements first.
     pub fn getter<'a>(&'a self, lookups: usize) -> impl Fn(usize) -> Option<Entry<'a>> {
         /// A lookup steps over a quarter of the elements on average, and a step costs about half as much as a read.

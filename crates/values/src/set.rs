@@ -6,6 +6,9 @@
 #[cfg(test)]
 mod tests;
 
+use std::borrow::Cow;
+use std::collections::HashSet;
+
 use rand::{Rng, RngExt};
 
 use super::entry::{Entry, Needle, all_distinct};
@@ -179,8 +182,47 @@ impl Set {
         match self.repr.get_mut() {
             Table(table) => table.insert(member, &[]),
             Ints(_) => self.add_to_ints(&Needle::new(member), limits),
-            Packed(_) => self.add_to_packed(&Needle::new(member), limits),
+            Packed(pack) => {
+                let member = Needle::new(member);
+                let is_new = pack.find(&member).is_none();
+                if is_new {
+                    self.push_to_packed(&member, limits);
+                }
+                is_new
+            }
         }
+    }
+
+    /// Adds members like [`Self::add`], and calls `added` with each new one. A listpack is not searched for each: its
+    /// members are kept in a table meanwhile.
+    ///
+    /// # Errors
+    /// Returns the first error from `added`.
+    pub fn try_extend<'a, E>(
+        &mut self,
+        members: impl Iterator<Item = Entry<'a>>,
+        limits: &SetLimits,
+        mut added: impl FnMut(Entry<'a>) -> Result<(), E>,
+    ) -> Result<(), E> {
+        let mut packed: HashSet<Cow<'a, [u8]>, ahash::RandomState> = HashSet::default();
+        for member in members {
+            let is_new = if let Packed(pack) = self.repr.get() {
+                if packed.is_empty() {
+                    packed.extend(pack.iter().map(|known| Cow::Owned(known.to_bytes().into_owned())));
+                }
+                let is_new = packed.insert(member.to_bytes());
+                if is_new {
+                    member.with_bytes(|bytes| self.push_to_packed(&Needle::new(bytes), limits));
+                }
+                is_new
+            } else {
+                member.with_bytes(|bytes| self.add(bytes, limits))
+            };
+            if is_new {
+                added(member)?;
+            }
+        }
+        Ok(())
     }
 
     /// Removes a member; says whether it was there.
@@ -332,16 +374,14 @@ impl Set {
         }
     }
 
-    fn add_to_packed(&mut self, member: &Needle<'_>, limits: &SetLimits) -> bool {
+    /// Adds a member that the listpack lacks.
+    fn push_to_packed(&mut self, member: &Needle<'_>, limits: &SetLimits) {
         let Packed(pack) = self.repr.get_mut() else { unreachable!("the caller looked at the form") };
         let len = member.bytes().len();
-        if pack.find(member).is_some() {
-            false
-        } else if limits.admits_to_listpack(pack.len(), len) && pack.has_room_for(len) {
+        if limits.admits_to_listpack(pack.len(), len) && pack.has_room_for(len) {
             pack.push_back_needle(member);
-            true
         } else {
-            self.become_table(limits).insert(member.bytes(), &[])
+            self.become_table(limits).insert(member.bytes(), &[]);
         }
     }
 

@@ -42,6 +42,12 @@ pub fn glob_match(pattern: &[u8], text: &[u8], nocase: bool) -> bool {
         }
         match last_star {
             Some((after, [_, longer @ ..])) => {
+                // A plain byte behind the `*` can match only where the text has it.
+                let mut longer = longer;
+                if !nocase && !matches!(after[0], b'*' | b'?' | b'[' | b'\\') {
+                    let Some(at) = longer.iter().position(|byte| *byte == after[0]) else { return false };
+                    longer = &longer[at..];
+                }
                 last_star = Some((after, longer));
                 (pattern, text) = (after, longer);
             }

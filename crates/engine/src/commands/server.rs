@@ -1,6 +1,6 @@
 //! Commands on the node as a whole: COMMAND, TIME, saving, SHUTDOWN, MONITOR.
 
-use std::sync::LazyLock;
+use std::sync::{LazyLock, OnceLock};
 
 use redoubt_wire::resp::reply::Reply;
 use redoubt_wire::slots::SLOT_COUNT;
@@ -18,10 +18,7 @@ use crate::session::Class;
 /// This file's rows of the command table: each command's spec and handler.
 pub const ROWS: &[Row] = &[
     (&table::BGSAVE, bgsave),
-    (&table::COMMAND, |_, _, reply| {
-        catalogue().info_of_all(reply);
-        Ok(())
-    }),
+    (&table::COMMAND, all_commands),
     (&table::COMMAND_COUNT, |_, _, reply| {
         catalogue().count(reply);
         Ok(())
@@ -52,6 +49,18 @@ fn catalogue() -> Catalogue<'static> {
         rows.filter(|row| COMMANDS.can_be_called(row)).map(|row| row.spec).collect()
     });
     Catalogue::new(&SPECS)
+}
+
+/// COMMAND. Client libraries send it whenever they connect, and the reply never changes.
+fn all_commands(_: &mut Cx<'_>, _: &[&[u8]], reply: &mut Reply) -> Handled {
+    static BY_PROTOCOL: [OnceLock<Box<[u8]>>; 2] = [const { OnceLock::new() }; 2];
+    let encoded = BY_PROTOCOL[usize::from(reply.resp3())].get_or_init(|| {
+        let mut all = Reply::new(reply.protocol);
+        catalogue().info_of_all(&mut all);
+        all.buf.into()
+    });
+    reply.encoded(encoded);
+    Ok(())
 }
 
 /// Translates the command names that clients use into the catalogue's names, and passes them to `answer`.

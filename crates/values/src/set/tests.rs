@@ -200,3 +200,23 @@ fn draws_are_uniform() {
     assert_eq!(drawn.len(), 2000);
     assert!(drawn.values().all(|&times| times < 200));
 }
+
+#[test]
+fn extending_gives_what_adding_one_by_one_gives() {
+    let limits = SetLimits { max_intset_entries: 8, max_listpack_entries: 20, ..SetLimits::with_seed(1) };
+    let words = Vec::from_iter(
+        (0..80).map(|n| if n < 5 || n % 3 == 0 { format!("{}", n % 7) } else { format!("m{}", n / 2) }),
+    );
+    for len in 0..words.len() {
+        let members = || words[..len].iter().map(|word| Entry::Str(word.as_bytes()));
+        let (mut added, mut extended, mut new) =
+            (Set::for_loading(0, &limits), Set::for_loading(0, &limits), 0);
+        members().for_each(|member| _ = member.with_bytes(|member| added.add(member, &limits)));
+        let Ok(()) = extended.try_extend(members(), &limits, |_| {
+            new += 1;
+            Ok::<_, std::convert::Infallible>(())
+        });
+        assert_eq!((extended.encoding_name(), new), (added.encoding_name(), added.len()));
+        assert!(extended.iter().map(Entry::to_bytes).eq(added.iter().map(Entry::to_bytes)), "{len}");
+    }
+}

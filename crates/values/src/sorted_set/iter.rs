@@ -19,11 +19,7 @@ enum Source<'a> {
 
 impl<'a> Iter<'a> {
     pub(super) fn of_pack(pack: &'a ListPack, range: Range<usize>) -> Self {
-        let mut entries = pack.iter_from(2 * range.start);
-        for _ in 2 * range.end..pack.len() {
-            entries.next_back();
-        }
-        Iter(Source::Pack(entries))
+        Iter(Source::Pack(pack.iter_range(2 * range.start..2 * range.end)))
     }
 
     pub(super) fn of_tree(tree: &'a Ranked, range: Range<usize>) -> Self {

@@ -54,7 +54,22 @@ fn is_before(bound: &Bound<'_>, member: Entry<'_>, score: Entry<'_>) -> bool {
 
 /// The number of members before a bound.
 pub(super) fn count_before(pack: &ListPack, bound: &Bound<'_>) -> usize {
-    pairs(pack).take_while(|(member, score)| is_before(bound, *member, *score)).count()
+    /// Reading a score that is text costs as much as passing several members, so only one in so many is read at first.
+    const STRIDE: usize = 8;
+    let (mut entries, mut count) = (pack.iter(), 0);
+    loop {
+        let mut ahead = entries.clone();
+        match ahead.nth(2 * STRIDE - 2).zip(ahead.next()) {
+            Some((member, score)) if is_before(bound, member, score) => {
+                (entries, count) = (ahead, count + STRIDE)
+            }
+            _ => break,
+        }
+    }
+    while entries.next().zip(entries.next()).is_some_and(|(member, score)| is_before(bound, member, score)) {
+        count += 1;
+    }
+    count
 }
 
 /// A score's text as stored in a listpack, where zero has no sign.

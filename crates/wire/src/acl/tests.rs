@@ -549,7 +549,7 @@ proptest! {
         let description = user.description();
         let words: Vec<&[u8]> = description.split(|byte| *byte == b' ').collect();
         let again = Users::new(&CATALOG, default_now).set(b"u", &words).unwrap().now;
-        prop_assert_eq!(&again, user, "{}", String::from_utf8_lossy(&description));
+        prop_assert_eq!(&again, user, "{}", String::from_utf8_lossy(description));
         prop_assert_eq!(again.description(), description);
 
         let mut loaded = Users::new(&CATALOG, default_now);

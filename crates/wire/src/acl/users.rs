@@ -281,7 +281,7 @@ impl Users {
     /// ACL SAVE: the text of an ACL file that holds these users.
     pub fn to_file(&self) -> Vec<u8> {
         self.iter()
-            .flat_map(|user| [b"user ", &**user.name(), b" ", &user.description(), b"\n"].concat())
+            .flat_map(|user| [b"user ", &**user.name(), b" ", user.description(), b"\n"].concat())
             .collect()
     }
 

@@ -33,39 +33,49 @@ enum Operation {
 }
 
 impl Operation {
-    /// Writes the bytes `range` of the result into `into`.
-    fn apply(self, into: &mut [u8], sources: &[Text<'_>], range: Range<usize>) {
+    /// The bytes `range` of the result.
+    fn apply(self, sources: &[Text<'_>], range: &Range<usize>) -> Vec<u8> {
         let (first, others) = sources.split_at(1);
-        into.fill(if matches!(self, Operation::And | Operation::Not) { 0xFF } else { 0 });
+        let any_other = || fold(copy(&others[0], range), &others[1..], range, |a, b| a | b);
         match self {
-            Operation::And => fold(into, sources, &range, |a, b| a & b),
-            Operation::Or => fold(into, sources, &range, |a, b| a | b),
-            Operation::Xor | Operation::Not => fold(into, sources, &range, |a, b| a ^ b),
-            Operation::Diff | Operation::Diff1 | Operation::AndOr => {
-                fold(into, others, &range, |a, b| a | b);
-                match self {
-                    Operation::Diff => fold(into, first, &range, |others, first| first & !others),
-                    Operation::Diff1 => fold(into, first, &range, |others, first| others & !first),
-                    _ => fold(into, first, &range, |others, first| first & others),
-                }
-            }
+            Operation::And => fold(copy(&first[0], range), others, range, |a, b| a & b),
+            Operation::Or => fold(copy(&first[0], range), others, range, |a, b| a | b),
+            Operation::Xor => fold(copy(&first[0], range), others, range, |a, b| a ^ b),
+            Operation::Not => fold(vec![0; range.len()], first, range, |_, b| !b),
+            Operation::Diff => fold(any_other(), first, range, |others, first| first & !others),
+            Operation::Diff1 => fold(any_other(), first, range, |others, first| others & !first),
+            Operation::AndOr => fold(any_other(), first, range, |others, first| first & others),
             Operation::One => {
-                // The high byte has the bits that any source has, and the low byte those that only one has.
-                let mut seen = vec![0u16; into.len()];
-                fold(&mut seen, sources, &range, |seen, byte| {
-                    let [any, once] = seen.to_be_bytes();
-                    u16::from_be_bytes([any | byte, once & !byte | byte & !any])
-                });
-                into.iter_mut().zip(seen).for_each(|(byte, seen)| *byte = seen as u8);
+                let mut once = copy(&first[0], range);
+                let mut any = once.clone();
+                for bytes in others.iter().map(|source| copy(source, range)) {
+                    dispatch!(Level::new(), _ => for ((once, any), byte) in once.iter_mut().zip(&mut any).zip(&bytes) {
+                        (*once, *any) = (*once & !byte | byte & !*any, *any | byte);
+                    });
+                }
+                once
             }
         }
     }
 }
 
+/// The bytes `range` of a source. One that ends earlier is padded with zeros.
+fn copy(source: &Text<'_>, range: &Range<usize>) -> Vec<u8> {
+    let mut bytes = Vec::with_capacity(range.len());
+    source.pieces(range.clone()).for_each(|piece| bytes.extend_from_slice(piece));
+    bytes.resize(range.len(), 0);
+    bytes
+}
+
 /// Joins the bytes `range` of each source into `into`. A source that ends earlier is padded with zeros.
-fn fold<T: Copy>(into: &mut [T], sources: &[Text<'_>], range: &Range<usize>, join: impl Fn(T, u8) -> T) {
+fn fold(
+    mut into: Vec<u8>,
+    sources: &[Text<'_>],
+    range: &Range<usize>,
+    join: impl Fn(u8, u8) -> u8,
+) -> Vec<u8> {
     for source in sources {
-        let mut rest = &mut *into;
+        let mut rest = &mut into[..];
         for piece in source.pieces(range.clone()) {
             let (front, behind) = rest.split_at_mut(piece.len());
             dispatch!(Level::new(), _ => for (a, b) in front.iter_mut().zip(piece) {
@@ -75,6 +85,7 @@ fn fold<T: Copy>(into: &mut [T], sources: &[Text<'_>], range: &Range<usize>, joi
         }
         rest.iter_mut().for_each(|a| *a = join(*a, 0));
     }
+    into
 }
 
 /// BITOP AND|OR|XOR|NOT|DIFF|DIFF1|ANDOR|ONE destination key …
@@ -137,19 +148,16 @@ pub(super) fn bitop(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handl
 
 /// The result of an operation on strings, the longest of which has `len` bytes, as an object at `key`.
 fn combine(operation: Operation, sources: &[Text<'_>], len: usize, key: &[u8]) -> Object {
-    let mut buffer = vec![0; len.min(CHUNK)];
     if len <= CHUNK {
-        operation.apply(&mut buffer, sources, 0..len);
-        return Object::new_raw_string(key, &buffer, None);
+        return Object::new_raw_string(key, &operation.apply(sources, &(0..len)), None);
     }
     let mut result = Blob::new();
     for start in (0..len).step_by(CHUNK) {
-        buffer.truncate(len - start);
-        let range = start..start + buffer.len();
-        operation.apply(&mut buffer, sources, range);
+        let chunk = operation.apply(sources, &(start..len.min(start + CHUNK)));
         // Skipped chunks read as zeros, and long runs of zeros share their chunks.
-        if len <= FLAT_MAX || start + CHUNK >= len || first_unlike(&buffer, 0).is_some() {
-            result.write_at(start, &buffer);
+        if len <= FLAT_MAX || start + CHUNK >= len || first_unlike(&chunk, 0).is_some() {
+            result.write_at(start, &[]);
+            result.append_owned(chunk);
         }
     }
     Object::new(key, Value::Blob(Box::new(result)), None)
@@ -169,5 +177,24 @@ mod tests {
         assert_eq!(h.effects_of("BITOP DIFF1 to b a"), "SET to \x04g");
         assert_eq!(h.effects_of("BITOP ONE to none"), "DEL to");
         assert!(h.run("BITOP diff1 to a").starts_with("-ERR BITOP DIFF1 must be called with at least two"));
+    }
+
+    #[test]
+    fn long_results_are_those_of_the_bytes_also_around_chunks_of_zeros() {
+        let mut h = Harness::new();
+        for line in [
+            "SETRANGE a 0 g",
+            "SETRANGE a 100000 gg",
+            "SETRANGE a 120000 g",
+            "SETRANGE b 100001 cc",
+            "SETRANGE b 200000 c",
+        ] {
+            h.run(line);
+        }
+        for (operation, ones, middle) in [("OR", 28, "ggc"), ("AND", 4, "\0c\0"), ("ONE", 24, "g\x04c")] {
+            assert_eq!(h.run(&format!("BITOP {operation} to a b")), ":200001\r\n");
+            assert_eq!(h.run("BITCOUNT to"), format!(":{ones}\r\n"), "{operation}");
+            assert_eq!(h.run("GETRANGE to 100000 100002"), format!("$3\r\n{middle}\r\n"));
+        }
     }
 }

@@ -4,6 +4,7 @@
 //! unless it is to be stored.
 
 use std::collections::BTreeSet;
+use std::convert::Infallible;
 
 use redoubt_keyspace::object::{Object, Value};
 use redoubt_values::{Entry, Set, SetLimits};
@@ -67,11 +68,7 @@ fn set_of<'a>(
     mut budget: Budget,
 ) -> Result<Set, CommandError> {
     let mut result = nothing(limits);
-    for member in members {
-        if member.with_bytes(|member| result.add(member, limits)) {
-            budget.spend_on_copy(member.byte_len())?;
-        }
-    }
+    result.try_extend(members, limits, |member| budget.spend_on_copy(member.byte_len()))?;
     Ok(result)
 }
 
@@ -142,9 +139,7 @@ fn intersection(sets: &Sets, limits: &SetLimits) -> Set {
         Some(set) if set.as_intset().is_none() => Set::for_member(b"", 0, limits),
         _ => nothing(limits),
     };
-    for member in in_all(sets, usize::MAX) {
-        member.with_bytes(|member| result.add(member, limits));
-    }
+    let Ok(()) = result.try_extend(in_all(sets, usize::MAX), limits, |_| Ok::<_, Infallible>(()));
     result.become_intset(limits);
     result
 }
