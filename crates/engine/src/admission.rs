@@ -50,7 +50,11 @@ impl Engine {
         if clients.reserved.len() >= config.maxclients_reserved as usize {
             let is_administrator = |s: &&Session| s.class == Class::Normal && !s.name.starts_with(SENTINEL);
             let others = self.in_reserved_places().filter(is_administrator);
-            let oldest = self.on_trial().next().or_else(|| others.min_by_key(|s| has_no_keys(s.user())))?.id;
+            let oldest = self
+                .on_trial()
+                .next()
+                .or_else(|| others.min_by_key(|s| has_no_keys(clients.sessions.user_of(s))))?
+                .id;
             self.take_place_away(oldest);
         }
         Some(Admission::OnTrial)

@@ -60,16 +60,23 @@ struct Renewals {
 }
 
 impl Renewals {
-    /// Gives a session the rules that its user has got since it was put into the registry.
+    /// The rules that a session's user has got since the session was put into the registry, if any.
+    #[inline]
+    fn due(&self, session: &Session) -> Option<&Arc<User>> {
+        if session.renewals_seen == self.count {
+            return None;
+        }
+        let (number, user) = self.latest.get(session.user().name())?;
+        (*number > session.renewals_seen).then_some(user)
+    }
+
+    /// Gives a session the rules that are due.
     #[inline]
     fn apply(&self, session: &mut Session) {
-        let seen = std::mem::replace(&mut session.renewals_seen, self.count);
-        if seen != self.count
-            && let Some((number, user)) = self.latest.get(session.user().name())
-            && *number > seen
-        {
+        if let Some(user) = self.due(session) {
             session.become_user(user.clone());
         }
+        session.renewals_seen = self.count;
     }
 }
 
@@ -159,6 +166,11 @@ impl Sessions {
         self.census.subtract(&session);
         self.renewals.apply(&mut session);
         Some(session)
+    }
+
+    /// The user of a session in the registry, with the current rules.
+    pub fn user_of<'s>(&'s self, session: &'s Session) -> &'s Arc<User> {
+        self.renewals.due(session).unwrap_or(session.user())
     }
 
     /// Gives a user's new rules to its sessions in the registry, before their next commands.

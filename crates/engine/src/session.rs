@@ -225,7 +225,8 @@ impl Session {
         }
     }
 
-    /// The user that the client is logged in as. Its rules are current while the client runs a command.
+    /// The user that the client is logged in as. Its rules are current while the client runs a command. For any other, ask
+    /// [`crate::clients::Sessions::user_of`].
     pub fn user(&self) -> &Arc<User> {
         &self.user
     }

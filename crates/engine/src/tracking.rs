@@ -189,7 +189,8 @@ impl Engine {
             messages.extend(clients.into_iter().flatten().map(|client| (*client, changed.clone())));
         }
         for (client, changed) in messages {
-            let Some(user) = self.clients.sessions.get(client).map(Session::user) else { continue };
+            let sessions = &self.clients.sessions;
+            let Some(user) = sessions.get(client).map(|session| sessions.user_of(session)) else { continue };
             let skips_own = self.tracking_of(client).is_some_and(Tracking::skips_own);
             let foreign = changed.iter().filter(|(_, by)| !skips_own || **by != Some(client));
             let keys: Vec<&[u8]> = foreign.map(|(key, _)| &**key).filter(|key| user.may_read(key)).collect();

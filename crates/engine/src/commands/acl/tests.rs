@@ -529,3 +529,17 @@ fn new_rules_reach_idle_clients_without_a_visit_to_each() {
     h.run("ACL SETUSER app +get");
     assert_eq!([1, 2].map(|at| h.run_as(clients[at], "GET k")), ["$-1\r\n"; 2]);
 }
+
+#[test]
+fn an_idle_client_is_told_no_more_of_keys_that_it_may_no_longer_read() {
+    let mut h = Harness::new();
+    h.run("ACL SETUSER app on nopass ~* +@all");
+    let idle = h.connect();
+    h.run_as(idle, "HELLO 3 AUTH app x");
+    h.run_as(idle, "CLIENT TRACKING ON BCAST");
+    h.run("SET secret 1");
+    assert!(h.mail().iter().any(|(client, text)| *client == idle && text.contains("secret")));
+    h.run("ACL SETUSER app resetkeys ~public");
+    h.run("SET secret 2");
+    assert_eq!(h.mail(), []);
+}
