@@ -35,7 +35,7 @@ fn is_active(cx: &mut Cx<'_>) -> bool {
     cx.hot_keys().as_ref().is_some_and(|run| run.is_active(now_ms))
 }
 
-/// HOTKEYS START METRICS count [CPU] [NET] [COUNT k] [DURATION seconds] [SAMPLE ratio] [SLOTS count slot …].
+/// `HOTKEYS START METRICS count [CPU] [NET] [COUNT k] [DURATION seconds] [SAMPLE ratio] [SLOTS count slot …]`.
 pub(super) fn start(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     if is_active(cx) {
         return Err(refusal("hotkey tracking session already in progress"));
