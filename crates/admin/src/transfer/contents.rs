@@ -14,6 +14,10 @@ use crate::Result;
 /// A size in bytes, and the name of the key that has it.
 pub type Extreme = (u64, Vec<u8>);
 
+/// What becomes of keys that BLESS protects from eviction.
+pub const WITHOUT_MARKS: &str =
+    "The target gets them without that mark, so keep its maxmemory-policy at noeviction.";
+
 /// The most names that are noted of the keys of one type that no node holds.
 const MOST_NAMES: usize = 100;
 
@@ -41,6 +45,8 @@ pub struct Contents {
     pub(super) largest: Extreme,
     /// A hash with fields that expire.
     pub expiring_hash: Option<Vec<u8>>,
+    /// A key that BLESS protects from eviction.
+    pub(super) blessed: Option<Vec<u8>>,
     /// A stream with idempotent producers.
     pub idempotent_stream: Option<Vec<u8>>,
 }
@@ -104,6 +110,9 @@ impl Contents {
         } else if key.has_producers {
             self.idempotent_stream.get_or_insert_with(|| key.name.clone());
         }
+        if key.is_blessed {
+            self.blessed.get_or_insert_with(|| key.name.clone());
+        }
         if let Some(name) = &key.foreign {
             let foreign = self.foreign.entry(name.clone()).or_default();
             (foreign.keys, foreign.can_be_sent) = (foreign.keys + 1, packer.passes_on(key.kind));
@@ -123,6 +132,12 @@ impl Contents {
     /// Whether there are keys of a type that no node holds.
     pub fn has_foreign_keys(&self) -> bool {
         !self.foreign.is_empty()
+    }
+
+    /// The warning that the keys lose the marks of BLESS, if they have any.
+    pub fn lost_marks(&self) -> Option<String> {
+        let key = self.blessed.as_ref()?.escape_ascii();
+        Some(format!("BLESS protects keys from eviction, such as '{key}'. {WITHOUT_MARKS}"))
     }
 
     /// The slots that have keys.

@@ -9,6 +9,7 @@ use redoubt_admin::deployment::{Mode, marks};
 use redoubt_admin::link::info::{CLOCK_TOLERANCE_MS, Info, Role, release};
 use redoubt_admin::link::{Address, Link, fields};
 use redoubt_admin::terminal::joined;
+use redoubt_admin::transfer::contents::WITHOUT_MARKS;
 use redoubt_admin::transfer::fit::{Fit, demand_none};
 use redoubt_admin::transfer::spool::{Command, Cursor};
 use redoubt_admin::transfer::target::{Target, describe};
@@ -25,8 +26,9 @@ use super::source::Lane;
 use super::{Move, is_final, merge, sweep};
 
 /// The commands with several keys that cannot be split, as INFO names them.
-const UNSPLITTABLE: &str = "bitop blmove blmovem brpoplpush copy geosearchstore lmove lmovem pfmerge rename renamenx \
-                            rpoplpush sdiffstore sinterstore sunionstore zdiffstore zinterstore zrangestore zunionstore";
+const UNSPLITTABLE: &str = "bitop blmove blmovem brpoplpush bzmove copy geosearchstore lmove lmovem pfmerge rename \
+                            renamenx rpoplpush sdiffstore sinterstore sunionstore zdiffstore zinterstore zmove \
+                            zmovemember zrangestore zunionstore";
 /// Write commands that a master passes on as commands which every target has.
 const REWRITTEN: &str = "delex delifeq himport himport|set increx msetex";
 const MIXED: &str = "The target's nodes run different programs or versions. A replica that lacks a command drops \
@@ -42,7 +44,7 @@ pub fn demand_faithful(target: &Target<'_>) -> Result {
     for link in &target.links {
         let (info, node) = (link.info("INFO")?, &link.address);
         let policy = &*info.maxmemory_policy;
-        if info.maxmemory.is_some_and(|bytes| bytes > 0) && !["", "noeviction"].contains(&policy) {
+        if info.may_evict() {
             return Err(Error::refused(format!(
                 "Node {node} may evict keys ({policy}), and later writes to them would then go wrong. Run `redoubtctl \
                  config set maxmemory-policy noeviction` for the time of the move."
@@ -125,6 +127,9 @@ pub fn check(
     libraries: &Libraries,
 ) -> Result {
     for warning in std::collections::BTreeSet::from_iter(snapshots.iter().flat_map(|it| &it.warnings)) {
+        job.say(format_args!("[WARNING] {warning}"));
+    }
+    if let Some(warning) = snapshots.iter().find_map(|it| it.contents.lost_marks()) {
         job.say(format_args!("[WARNING] {warning}"));
     }
     let fit = Fit {
@@ -220,7 +225,8 @@ pub fn warn_of_missing_commands(job: &Move<'_>, from: &Side, source: &[Shard]) -
         match from.connect(&address).and_then(|link| link.info("INFO commandstats")) {
             Ok(info) => {
                 for (name, calls) in info.calls {
-                    if calls > 0 && lacks(&name.to_lowercase()) {
+                    // `verify` sends SPEXPIRETIME. A client that needs it also sets such times, which is listed.
+                    if calls > 0 && lacks(&name.to_lowercase()) && name != "spexpiretime" {
                         // A write counts on each replica too.
                         let most = missing.entry(name.to_uppercase().replace('|', " ")).or_default();
                         *most = calls.max(*most);
@@ -281,6 +287,14 @@ pub fn warn_of_scripts_left_behind(job: &Move<'_>, source: &[Shard]) {
             "[WARNING] The source does not hand out its cached scripts ({count}). If an application does not load a \
              script again after NOSCRIPT, send SCRIPT LOAD to the target's masters before it switches."
         ));
+    }
+}
+
+/// Warns if a scan is to read keys that BLESS protects. Unlike a snapshot, DUMP does not show which they are.
+pub fn warn_of_unseen_marks(job: &Move<'_>, source: &[Shard]) {
+    let count: u64 = source.iter().map(|shard| shard.info.blessed_keys).sum();
+    if job.args.scan && count > 0 {
+        job.say(format_args!("[WARNING] BLESS protects {count} keys from eviction. {WITHOUT_MARKS}"));
     }
 }
 
