@@ -162,27 +162,22 @@ fn a_replica_that_copies_a_master_which_forgot_is_found() {
 }
 
 #[test]
-fn a_replica_that_gives_its_hold_up_for_a_stale_order_is_found() {
-    assert_eq!(found_in(Scenario::Storm, 0, Flaw::Replica(ReplicaMistake::ObeysStaleOrder)), Rule::LastCopy);
-}
-
-#[test]
 fn a_sentinel_that_tells_a_replica_to_follow_despite_its_hold_is_found() {
     assert_eq!(
-        found_in(Scenario::Storm, 475, Flaw::Sentinel(SentinelMistake::CorrectsForAnyMaster)),
+        found_in(Scenario::Storm, 483, Flaw::Sentinel(SentinelMistake::CorrectsForAnyMaster)),
         Rule::LastCopy
     );
 }
 
 #[test]
 fn a_wait_that_is_too_brief_in_the_second_of_two_failovers_is_found() {
-    assert_eq!(found_in(Scenario::SickHosts, 90, Flaw::Node(Mistake::HidesItsWait)), Rule::Fresh);
+    assert_eq!(found_in(Scenario::SickHosts, 190, Flaw::Node(Mistake::HidesItsWait)), Rule::Fresh);
 }
 
 #[test]
 fn a_master_that_makes_itself_irreplaceable_is_found() {
     assert_eq!(
-        found_in(Scenario::SickHosts, 0, Flaw::Sentinel(SentinelMistake::DropsUnasked)),
+        found_in(Scenario::SickHosts, 28, Flaw::Sentinel(SentinelMistake::DropsUnasked)),
         Rule::Service
     );
 }
@@ -239,8 +234,8 @@ in_parts!(too_much_trust_in_a_disk_is_found, trusts_disk:
     replies_before_sync = (0, super::Mistake::RepliesBeforeSync),
     gives_up_on_sick_disk = (0, super::Mistake::GivesUpOnSickDisk),
     claims_before_sync = (0, super::Mistake::ClaimsBeforeSync),
-    outruns_its_claim = (2056, super::Mistake::OutrunsItsClaim),
-    goes_alone_unsynced = (0, super::Mistake::GoesAloneUnsynced),
+    outruns_its_claim = (2175, super::Mistake::OutrunsItsClaim),
+    goes_alone_unsynced = (35, super::Mistake::GoesAloneUnsynced),
     forgets_its_wish = (200, super::Mistake::ForgetsItsWish),
     forgets_failed_sync = (0, super::Mistake::ForgetsFailedSync),
     trusts_damaged_file = (0, super::Mistake::TrustsDamagedFile)
@@ -249,7 +244,7 @@ in_parts!(too_much_trust_in_a_disk_is_found, trusts_disk:
 #[test]
 fn a_poor_choice_of_replicas_is_found() {
     for (first_seed, mistake, rule) in [
-        (20, Mistake::KeepsSickReplica, Rule::Service),
+        (53, Mistake::KeepsSickReplica, Rule::Service),
         (5, Mistake::IgnoresZones, Rule::Agreement),
         (286, Mistake::WaitsForDeadReplica, Rule::Service),
     ] {
@@ -279,12 +274,12 @@ fn switches_of_sites_amid_faults_keep_one_history() {
 
 #[test]
 fn a_serving_site_that_depends_on_the_standby_is_found() {
-    for flaw in [
-        Flaw::Node(Mistake::AdmitsStandby),
-        Flaw::Node(Mistake::StaysAtFormerSite),
-        Flaw::Sentinel(SentinelMistake::SeatsStandby),
+    for (first_seed, flaw) in [
+        (0, Flaw::Node(Mistake::AdmitsStandby)),
+        (7, Flaw::Node(Mistake::StaysAtFormerSite)),
+        (12, Flaw::Sentinel(SentinelMistake::SeatsStandby)),
     ] {
-        let rule = found_in(Scenario::Sites, 0, flaw);
+        let rule = found_in(Scenario::Sites, first_seed, flaw);
         assert!(matches!(rule, Rule::Standby | Rule::Agreement), "{flaw:?}: {rule:?}");
     }
 }

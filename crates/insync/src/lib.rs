@@ -43,6 +43,7 @@
 //! 12. A master that stalls or is replaced fails the replies that wait, except for those that carry removed data. Such a reply
 //!     leaves once a master *vouches* for it: that master's history has the write, and its set has acknowledged it, with
 //!     `min-sync-replicas` replicas. The reply fails when a master vouches for other bytes in its place, or after 30 s ([`Fate`]).
+//!     A master vouches for nothing in an epoch that a power cut could still take from its files.
 //! 13. With `min-sync-zones 2`, a master refuses writes and vouches for none while all replicas of the set that it was told have
 //!     named its own zone, or none. When that begins, it fails the replies that wait.
 //! 14. A record may name a *serving* [`Site`]. A master at that site wishes for no replica elsewhere, and no node elsewhere is an heir

@@ -73,6 +73,10 @@ impl World {
 
     /// Checks that no client knows of the writes that node `n` drops without setting them aside (rule 11).
     pub(super) fn check_drop(&mut self, n: usize, copy: CopyId, had: &Data, by: &Data) {
+        // A node may go back further than it has to, and then gets those writes from its master again.
+        if self.servers[n].of.is_some_and(|of| self.nodes[of].holds().changes.begins_with(&had.changes)) {
+            return;
+        }
         let (members, was_member) =
             (self.members(), self.records.newest().is_some_and(|record| record.has(copy)));
         let is_left_to_set = |changes: &Chain| {

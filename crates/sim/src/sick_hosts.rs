@@ -12,6 +12,7 @@ use rand::seq::{IndexedRandom, SliceRandom};
 use rand::{RngExt, SeedableRng};
 use rand_xoshiro::Xoshiro256PlusPlus;
 use redoubt_insync::Sickness;
+use redoubt_insync::plan::PATIENCE_MS;
 
 use super::brain::Brain;
 use super::checks::Rule;
@@ -146,7 +147,13 @@ impl SickHosts {
         };
         dark.iter().for_each(|host| cut(world, *host));
         world.partition(&[]);
-        while !dark.is_empty() && world.violation.is_none() {
+        // In some runs one host boots later than a leader waits for a spare.
+        let mut late = (world.plan.seed % 8 == 1).then(|| dark.remove(sentinels));
+        while (!dark.is_empty() || late.is_some()) && world.violation.is_none() {
+            if dark.is_empty() {
+                world.run(2 * PATIENCE_MS * MS);
+                dark.extend(late.take());
+            }
             let host = dark.swap_remove(self.rng.random_range(0..dark.len()));
             match host.checked_sub(sentinels) {
                 Some(n) => world.start_node(n),

@@ -171,6 +171,13 @@ impl Node {
     /// Drops the packets of a node whose kernel can no longer repeat them.
     pub fn lose_packets_of(&mut self, sender: usize) {
         self.inbox.lose(sender);
+        // A replica that waits for an answer sends nothing that a rebooted kernel could reset. It gives up after
+        // `repl-timeout`, which a run does not sit out.
+        for (from, connection) in self.following.connections() {
+            if from == sender && !self.is_linked() {
+                self.inbox.add(self.now, Packet { from, connection, word: Word::Closed });
+            }
+        }
     }
 
     /// The time at which the world has to call [`Node::work`], unless it has been asked for an earlier one.

@@ -14,6 +14,8 @@ fn a_master_that_restarted_empty_does_not_speak_for_its_address() {
 #[test]
 fn a_member_that_dropped_its_data_for_a_full_sync_is_not_promoted() {
     tell(pair(), &[(Flaw::Node(Mistake::KeepsItsId), Rule::Kept)], |w| {
+        // No Sentinel takes B out of the record in time.
+        cut(w, w.host_of_node(A), &[0, 1, 2]);
         w.nodes[A].lacks_backlog = true;
         w.close_links(B);
         until(w, |w| w.nodes[B].data.is_empty());

@@ -72,11 +72,12 @@ fn a_pop_whose_fate_nobody_tells_is_given_up() {
 /// Lets only the spare get A's last pops. The member takes over on a disk whose sync takes for ever, and A finds it. Returns the member.
 fn replace_the_master_unsynced(w: &mut World) -> usize {
     let (member, spare) = member_and_spare(w);
+    w.nodes[member].config.write = 1000 * SECOND;
+    w.run(2 * SECOND);
     cut(w, w.host_of_node(A), &[0, 1, 2, w.host_of_node(member)]);
     w.run(SECOND);
     w.nodes[spare].save();
     w.kill_node(spare);
-    w.nodes[member].config.write = 1000 * SECOND;
     takes_over(w, member);
     w.partition(&[]);
     until(w, |w| w.servers[A].of == Some(member));

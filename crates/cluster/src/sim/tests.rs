@@ -74,7 +74,7 @@ fn campaign(mixed: bool, returns: bool, seeds: Seeds, too_few: fn(u64) -> u64) {
 
 #[test]
 fn faults_never_break_a_rule() {
-    campaign(false, false, Seeds::new("CLUSTER", 0..8, 3), |runs| runs);
+    campaign(false, false, Seeds::new("CLUSTER", 0..8, 8), |runs| runs);
 }
 
 #[test]

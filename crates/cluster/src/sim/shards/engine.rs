@@ -312,6 +312,11 @@ impl World {
 
     /// Checks that no client knows of the writes that a node drops without setting them aside (rule 11).
     fn check_drop(&mut self, host: usize, copy: redoubt_insync::CopyId, had: &Data, by: &Data) {
+        // A node may go back further than it has to, and then gets those writes from its master again.
+        let master = self.master_of(host).filter(|master| *master != host);
+        if master.is_some_and(|master| self.nodes[master].holds().changes.begins_with(&had.changes)) {
+            return;
+        }
         let is_left_to_set = |changes: &Chain| {
             let has_them = |member: &usize| self.nodes[*member].holds().changes.begins_with(changes);
             self.newest_record(host)

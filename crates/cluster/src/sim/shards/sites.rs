@@ -9,6 +9,7 @@ use rand::RngExt;
 use redoubt_insync::record::EPOCHS_OF_TAKEOVER;
 use redoubt_insync::{Mistake as OfMember, Settings, Site};
 use redoubt_simkit::seeds::Seeds;
+use redoubt_simkit::time::MS;
 
 use super::Sets;
 use super::healing::with_files;
@@ -196,7 +197,7 @@ fn run(seed: u64, plan: Plan, planted: Option<Mistake>, trace: bool) -> (Option<
 #[test]
 fn switches_amid_faults_keep_one_history() {
     let first = std::env::var("REDOUBT_SHARDS_FIRST").map_or(0, |word| word.parse().expect("a number"));
-    let (seeds, mut complete) = (Seeds::new("SITES", first..first + 500, 6), 0);
+    let (seeds, mut complete) = (Seeds::new("SITES", first..first + 500, 12), 0);
     seeds.run(|seed| {
         let (broken, is_complete) = run(seed, Plan::with_sets(seed).on_two_sites(), None, seeds.is_replay());
         complete += u64::from(is_complete);
@@ -263,7 +264,8 @@ fn after_a_power_cut_in_a_migration_the_advice_names_the_standby_if_that_has_mor
     world.run_until(world.now + 2000, |world| world.shards.has_handed_over);
     // The disks have the migration, but not the writes after it.
     world.hosts_at(0).into_iter().for_each(|host| world.nodes[host].save());
-    world.run_until(world.now + 20, |_| false);
+    (0..2).for_each(|master| world.nodes[master].change(world.now * MS, |_| {}));
+    world.run_until(world.now + 4, |_| false);
     world.hosts_at(0).into_iter().for_each(|host| world.kill(host, false));
     world.hosts_at(0).into_iter().for_each(|host| world.start(host));
     world.wait_out(5000);

@@ -7,6 +7,7 @@
 use std::collections::BTreeSet;
 
 use redoubt_simkit::seeds::short_or_long;
+use redoubt_simkit::time::MS;
 
 use super::Event;
 use super::silent_hosts::watchful;
@@ -140,7 +141,7 @@ fn a_restarted_master_keeps_its_epoch_unless_its_shard_knows_a_higher_one() {
     let (first, file) = (epoch(&world), world.hosts[0].file.clone());
     let restart = |world: &mut World| {
         // The replica would take over if it saw its master go, or if it had heartbeats beyond the master's file.
-        world.nodes[0].change(world.now * redoubt_simkit::time::MS, |_| {});
+        world.nodes[0].change(world.now * MS, |_| {});
         world.hosts[3].stopped_until = world.now + 20;
         world.kill(0, true);
         world.hosts[0].file.clone_from(&file);

@@ -413,6 +413,7 @@ fn a_master_that_accepts_a_loss_in_a_migration_keeps_no_slot_for_which_it_was_ou
     assert!(world.run_until(world.now + 3000, |world| lists_slot(world, 1)));
     for host in [0, 3] {
         world.kill(host, false);
+        world.nodes[host].disk.suffer(Damage::Moved);
     }
     world.run_until(world.now + 500, |_| false);
     for host in [0, 3] {

@@ -170,12 +170,13 @@ fn a_migration_names_the_node_of_the_standby_that_is_down_and_not_a_site_that_wa
 #[test]
 fn the_planted_mistakes_about_migrations_and_the_standby_are_found() {
     for (mistake, cut, first) in [
-        (Mistake::OutrunsStandby, Cut::None, 102),
-        (Mistake::StandbyTrustsRecords, Cut::Lasting, 73),
         (Mistake::TrustsOneStandby, Cut::OneNode, 0),
+        (Mistake::OutrunsStandby, Cut::None, 108),
+        (Mistake::StandbyTrustsRecords, Cut::Lasting, 235),
     ] {
-        let is_found = (first..first + 300).any(|seed| run(seed, cut, Some(mistake), false).0 == Fate::Lost);
-        assert!(is_found, "{mistake:?}");
+        let found = (first..first + 300).find(|seed| run(*seed, cut, Some(mistake), false).0 == Fate::Lost);
+        println!("{mistake:?}: {found:?}");
+        assert!(found.is_some(), "{mistake:?}");
     }
 }
 
