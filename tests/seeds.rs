@@ -193,7 +193,7 @@ fn a_sick_master_that_stays_is_found() {
 #[test]
 fn a_recovery_that_does_not_wait_for_the_whole_set_is_found() {
     assert_eq!(
-        found_in(Scenario::SickHosts, 0, Flaw::Sentinel(SentinelMistake::RecoversTooEarly)),
+        found_in(Scenario::SickHosts, 97, Flaw::Sentinel(SentinelMistake::RecoversTooEarly)),
         Rule::Fullest
     );
 }

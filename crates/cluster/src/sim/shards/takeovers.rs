@@ -86,6 +86,8 @@ fn run(seed: u64, cut: Cut, planted: Option<Mistake>, trace: bool) -> (Fate, Opt
         let mut far = world.shard_hosts(other);
         far.retain(|host| standby.contains(host));
         world.net.routes.partition(far.pop());
+        // A master waits for each node of the standby that it takes for connected, until `repl-timeout`.
+        world.nodes[other].close_links(world.now * MS);
         lost.extend(far);
         let for_ms = world.rng.random_range(0..2 * world.plan.node_timeout_ms);
         world.wait_out(for_ms);
