@@ -18,28 +18,28 @@ fn plan_of(seed: u64, mixed: bool, returns: bool) -> Plan {
 /// mistake.
 const MISTAKES: [(Mistake, u64); 7] = [
     (Mistake::VoteBeforeDisk, 0),
-    (Mistake::VoteTwice, 36),
+    (Mistake::VoteTwice, 84),
     (Mistake::NoMajority, 0),
-    (Mistake::LateVotes, 6),
+    (Mistake::LateVotes, 34),
     (Mistake::NoCollisions, 23),
-    (Mistake::OldClaims, 0),
-    (Mistake::ClaimBeforeDisk, 34),
+    (Mistake::OldClaims, 2),
+    (Mistake::ClaimBeforeDisk, 39),
 ];
 
 /// The mistakes that show only when nodes return changed: each with its first seed, and part of the text of the rule
 /// that it breaks.
 const MISTAKES_AT_RETURNS: [(Mistake, u64, &str); 4] = [
-    (Mistake::NoAddressNoFailure, 66, "a stranger has its address"),
-    (Mistake::StandsInShutdown, 2, "while it shuts down"),
-    (Mistake::ImportStrayKeys, 5, "that their owner has deleted"),
-    (Mistake::OpenSlotsStay, 2, "the open slot leads"),
+    (Mistake::NoAddressNoFailure, 77, "a stranger has its address"),
+    (Mistake::StandsInShutdown, 10, "while it shuts down"),
+    (Mistake::ImportStrayKeys, 7, "that their owner has deleted"),
+    (Mistake::OpenSlotsStay, 4, "the open slot leads"),
 ];
 
 /// The same for the mistakes of replicas.
 const MISTAKES_OF_REPLICAS: [(OfReplica, u64, &str); 3] = [
-    (OfReplica::CopiesStranger, 2, "for a stranger"),
-    (OfReplica::CopiesForgetful, 5, "a master that forgot"),
-    (OfReplica::CopiesEmptySuccessor, 5, "a master that forgot"),
+    (OfReplica::CopiesStranger, 4, "for a stranger"),
+    (OfReplica::CopiesForgetful, 6, "a master that forgot"),
+    (OfReplica::CopiesEmptySuccessor, 11, "a master that forgot"),
 ];
 
 /// Replays one seed with a full trace; `REDOUBT_CLUSTER_MIXED` adds classic nodes, `REDOUBT_CLUSTER_RETURNS` makes
