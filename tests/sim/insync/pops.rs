@@ -84,6 +84,13 @@ fn replace_the_master_unsynced(w: &mut World) -> usize {
     member
 }
 
+fn recover_from_power_cut(w: &mut World, member: usize) {
+    cut_all_power(w);
+    w.nodes[member].config.write = w.plan.write;
+    heal(w);
+    writes_go_on(w);
+}
+
 #[test]
 fn no_worker_hears_that_its_job_is_in_the_queue_while_a_power_cut_could_bring_the_pop_back() {
     let plan = Plan { syncs_alone: false, ..as_init() };
@@ -92,14 +99,12 @@ fn no_worker_hears_that_its_job_is_in_the_queue_while_a_power_cut_could_bring_th
         w.run_until(SECOND, |w| w.promise.lost_pops > 0);
         expect(w, w.nodes[A].pops_in_doubt() > 0);
         // No disk knows of the new master, so the spare's is the fullest.
-        cut_all_power(w);
-        w.nodes[member].config.write = w.plan.write;
+        recover_from_power_cut(w, member);
     });
     tell(plan, &[], |w| {
         let member = replace_the_master_unsynced(w);
         w.nodes[member].save();
         until(w, |w| w.promise.lost_pops > 0);
-        cut_all_power(w);
-        w.nodes[member].config.write = w.plan.write;
+        recover_from_power_cut(w, member);
     });
 }

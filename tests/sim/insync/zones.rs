@@ -44,9 +44,9 @@ fn with_min_sync_zones_a_long_stall_stops_the_writes_and_the_far_replica_has_all
 #[test]
 fn a_far_replica_that_always_lags_does_not_displace_a_prompt_one() {
     tell(in_two_zones(1), &[], |w| {
+        w.nodes[B].lag = 400 * MS;
         cut_far_zone_off(w);
         until(w, |w| w.members() == [A, C]);
-        w.nodes[B].lag = 400 * MS;
         w.partition(&[]);
         w.run(10 * SECOND);
         expect(w, w.nodes[B].is_linked() && w.members() == [A, C]);
