@@ -20,13 +20,13 @@ fn after_a_kill_of_both() -> World {
 }
 
 fn serves(world: &World, node: usize) -> bool {
-    world.stores[node].member.is_serving()
+    world.nodes[node].is_running() && world.nodes[node].member().is_serving()
 }
 
 #[test]
 fn a_sick_master_is_not_appointed_alone_while_a_healthy_member_may_return() {
     let mut world = after_a_kill_of_both();
-    world.stores[MASTER].sickness = Some(Sickness::DiskFull);
+    world.nodes[MASTER].sickness = Some(Sickness::DiskFull);
     world.start_node(MASTER);
     assert!(!world.run_until(8 * SECOND, |world| serves(world, MASTER)));
     world.start_node(MEMBER);
@@ -38,7 +38,7 @@ fn a_sick_master_is_not_appointed_alone_while_a_healthy_member_may_return() {
 fn a_master_whose_member_stays_away_goes_on_alone_and_a_sick_one_does_later() {
     for (sickness, limit) in [(None, 2 * SECOND), (Some(Sickness::DiskFull), 12 * SECOND)] {
         let mut world = after_a_kill_of_both();
-        world.stores[MASTER].sickness = sickness;
+        world.nodes[MASTER].sickness = sickness;
         world.start_node(MASTER);
         assert!(world.run_until(limit, |world| serves(world, MASTER)), "{sickness:?}");
     }
