@@ -27,7 +27,7 @@ pub struct Tally(HashMap<Box<[u8]>, Weight, ahash::RandomState>);
 struct Weight {
     /// The key's weight since it entered the tally.
     sum: u64,
-    /// What is left of that after each pruning has taken the same from all keys.
+    /// The part of that which is left after each pruning has taken the same from all keys.
     credit: u64,
 }
 

@@ -55,7 +55,7 @@ pub use search::check;
 /// The number of nodes, and that of voters.
 const THREE: usize = 3;
 
-/// How often each thing may happen in one run. Its text is `rounds=2,writes=1,node-faults=1,voter-faults=1,replicas=1`.
+/// The most rounds, writes and faults of one run. Its text is `rounds=2,writes=1,node-faults=1,voter-faults=1,replicas=1`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Bounds {
     /// Candidacies, at most [`Bounds::MOST_ROUNDS`].

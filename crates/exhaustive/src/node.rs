@@ -116,7 +116,7 @@ pub struct Node {
     /// The offset of the last [`Output::Kept`] since the last [`Output::Void`].
     kept: u64,
     pub pending: Vec<Pending>,
-    /// What the world has seen of the node, which no restart undoes: its replies, and the last epoch that it was told.
+    /// The node's visible past, which no restart undoes: its replies, and the last epoch that it was told.
     pub acknowledged: Vec<Acknowledged>,
     pub told: u64,
     settings: Settings,

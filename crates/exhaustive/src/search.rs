@@ -24,7 +24,7 @@ struct State {
     node_faults_left: u8,
 }
 
-/// What the nodes can notice of a set of the voters' states.
+/// The effects that a set of the voters' states can have on the nodes.
 #[derive(Default)]
 struct Outside {
     /// The records from which a leader may be about to plan, and the orders that may be on their way.

@@ -10,7 +10,7 @@ use redoubt_insync::round::{Entry, Phase, Planted, Proposal, Quorum, Round, Task
 use crate::choice::Choice;
 use crate::node::{NOW, Place};
 
-/// What a voter has to remember.
+/// The state that a voter has to keep through a crash.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Memory {
     pub promised: u64,
@@ -21,7 +21,7 @@ pub struct Memory {
 pub struct Keeper {
     pub seat: Seat,
     pub memory: Memory,
-    /// What a crash would leave of the memory; `None` if no crash is to come.
+    /// The memory on disk, from which the voter would restart; `None` if no crash is to come.
     file: Option<Memory>,
     pub round: Option<Round<Place>>,
     planted: Planted,

@@ -1,4 +1,4 @@
-//! What the leaders of both modes share around their [round](crate::round): the purposes of a change, the pace of their
+//! The parts that both modes' leaders share around their [round](crate::round): the purposes of a change, the pace of their
 //! attempts, and the record that follows from a plan.
 
 use std::collections::BTreeSet;

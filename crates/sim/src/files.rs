@@ -1,4 +1,4 @@
-//! What a node finds in its folder when it is started.
+//! The files that a node finds in its folder when it is started.
 
 use redoubt_replication::lineage::ReplId;
 use redoubt_simnode::{Damage, Disk, Point};
@@ -8,7 +8,7 @@ use super::world::World;
 /// The contents of a node's folder at its next start.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Folder {
-    /// What the node has left there.
+    /// The files as the node has left them.
     #[default]
     Whole,
     /// The same without the writes that had not been synced.

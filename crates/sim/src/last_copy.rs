@@ -20,7 +20,7 @@ use super::plan::Kind;
 use super::time::{MS, Us};
 use super::world::World;
 
-/// What a replica has seen of its master.
+/// A replica's evidence that its master has lost data.
 #[derive(Debug, Default)]
 pub(super) struct Witness {
     /// The master to which the node's link was up until that master died, unless the node has synchronised since.
@@ -35,7 +35,7 @@ pub(super) struct Witness {
 struct Claim {
     /// The master that lacks the replica's writes.
     against: usize,
-    /// When that master was started.
+    /// The time at which that master was started.
     since: Us,
     /// The time from which on `repl-hold-timeout` may have ended the claim.
     until: Us,

@@ -15,7 +15,7 @@ use super::world::{Event, World};
 
 /// The port of every node.
 pub const NODE_PORT: u16 = 6379;
-/// How long a master that is shutting down waits for a successor.
+/// The time for which a master that is shutting down waits for a successor.
 const HANDOVER: Us = 5 * SECOND;
 
 /// The state of a process: running, stopped or dead.
@@ -30,7 +30,7 @@ pub enum Life {
     Dead,
 }
 
-/// What the world knows of a data node, besides the node itself.
+/// The world's notes about a data node: its group, its process and its master.
 #[derive(Debug, Default)]
 pub struct Server {
     /// The number of the master whose group the node belongs to.

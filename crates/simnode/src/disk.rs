@@ -198,7 +198,7 @@ impl Disk {
         Some((self.points[last].data.clone(), self.points[last].db))
     }
 
-    /// What a node with these directives reads before it loads its data.
+    /// The evidence that a node with these directives reads before it loads its data.
     pub(crate) fn evidence(&self, config: &Config) -> Evidence {
         let data = match (self.points.is_empty(), self.is_snapshot) {
             (true, _) => start::Data::None,

@@ -27,7 +27,7 @@ pub enum Exception {
     NoSet,
 }
 
-/// What a client asks for.
+/// The kind of a client's request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     /// A read that waits for the whole stream, as a script does.
@@ -62,7 +62,7 @@ impl Request {
     }
 }
 
-/// What becomes of a reply.
+/// The fate of a reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Outcome {
     Sent,

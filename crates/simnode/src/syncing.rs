@@ -23,13 +23,13 @@ pub(crate) struct Syncing {
     pub is_stale: bool,
     /// The node may have acknowledged a change that the kernel lacks.
     has_run_ahead: bool,
-    /// When the sync ends, and the number of points that it covers.
+    /// The time at which the sync ends, and the number of points that it covers.
     sync: Option<(Us, usize)>,
-    /// When the last sync began.
+    /// The time at which the last sync began.
     synced_at: Us,
-    /// When the file gets a new base after a failed sync.
+    /// The time at which the file gets a new base after a failed sync.
     rewritten_at: Option<Us>,
-    /// When the write of the claim ends, and the copy that it names then.
+    /// The time at which the write of the claim ends, and the copy that it names then.
     pub claiming: Option<(Us, Option<CopyId>)>,
 }
 

@@ -14,7 +14,7 @@ use crate::Result;
 /// A size in bytes, and the name of the key that has it.
 pub type Extreme = (u64, Vec<u8>);
 
-/// What becomes of keys that BLESS protects from eviction.
+/// The treatment of keys that BLESS protects from eviction.
 pub const WITHOUT_MARKS: &str =
     "The target gets them without that mark, so keep its maxmemory-policy at noeviction.";
 

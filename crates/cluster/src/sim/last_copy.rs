@@ -7,7 +7,7 @@ use redoubt_simnode::{Data, Node};
 use super::world::World;
 use crate::id::NodeId;
 
-/// What the rule has noted about a host.
+/// The master that a host follows, and whether its data came from there.
 #[derive(Debug, Default)]
 pub(super) struct Witness {
     /// The master that the node has been given last.

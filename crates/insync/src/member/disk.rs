@@ -39,7 +39,7 @@ pub enum Claim {
     Present,
 }
 
-/// How far a master has come on its way to a set without replicas.
+/// A master's progress on its way to a set without replicas.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Solitude {
     Unwanted,

@@ -1,4 +1,4 @@
-//! What a node knows of the records of one deployment or shard. It forgets all of that at once, or nothing.
+//! A node's knowledge of the records of one deployment or shard. It forgets all of that at once, or nothing.
 //!
 //! Until then its epochs only rise, which the methods here assert. The one exception is a node whose set has ended: it
 //! follows any master, and takes that master's terms.
@@ -21,7 +21,7 @@ pub(super) struct Membership {
     /// The epoch of the last heartbeat in the node's data; see [`Holding`](crate::Holding).
     pub data_epoch: u64,
     pub lossless: Option<Lossless>,
-    /// What `lossless` will be if the record exists for which this copy was asked last.
+    /// The next value of `lossless`, if the record exists for which this copy was asked last.
     pub asked_lossless: Option<Lossless>,
 }
 

@@ -4,7 +4,7 @@ use super::{Member, Role};
 use crate::start::{Origin, Repair, Start};
 use crate::{CopyId, Mistake};
 
-/// What stands behind a node's data. A start sets it, and it lasts until a record or a master has confirmed the data.
+/// The origin of a node's data. A start sets it, and it lasts until a record or a master has confirmed the data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Provenance {
     /// Nothing sets the data apart.

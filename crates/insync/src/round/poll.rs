@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use crate::Ms;
 use crate::record::Seat;
 
-/// Who was asked in a step, and who has agreed.
+/// The voters or nodes that were asked in a step, and those that have agreed.
 #[derive(Clone, Debug, Default)]
 pub struct Poll {
     /// The step's number, which comes back with each answer, and the time at which it began.
@@ -14,7 +14,7 @@ pub struct Poll {
     /// The run ids of the voters that have had the request.
     pub asked: BTreeSet<String>,
     pub agreed: BTreeSet<Seat>,
-    /// How many voters or nodes have refused.
+    /// The number of voters or nodes that have refused.
     pub refusals: usize,
 }
 

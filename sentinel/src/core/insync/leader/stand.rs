@@ -23,7 +23,7 @@ const ORDER_MS: Ms = 5000;
 /// The time after which an obstacle to a change is logged.
 const LASTING_MS: Ms = 1000;
 
-/// How far a change has come. The documentation of the `insync` module lists the steps.
+/// The progress of a change. The documentation of the `insync` module lists the steps.
 #[derive(Debug)]
 pub(super) enum Stage {
     Look(Poll),
