@@ -27,6 +27,8 @@ const LAGGING_MS: Ms = 200;
 const CURRENT_MS: Ms = 50;
 
 const SHORTEST_PROBATION_MS: Ms = 2000;
+/// The probation from which on a spare counts as one that keeps lagging: the fifth in a row.
+const CHRONIC_PROBATION_MS: Ms = 16 * SHORTEST_PROBATION_MS;
 const LONGEST_PROBATION_MS: Ms = 600_000;
 
 /// The time for which a replica that gave way for lagging displaces no prompt one. It doubles each time, or a slow
@@ -158,6 +160,15 @@ impl Follower {
         }
         let is_healthy = fitness.is_healthy && served_ms >= SHORTEST_PROBATION_MS;
         Fitness { is_healthy, distance: Distance::SameHost, ..fitness }
+    }
+
+    /// Whether this spare is better than a `member`. Any spare has everything in a pause of the writes. So one that keeps
+    /// lagging displaces no member that merely lags too, or they would take turns for ever.
+    fn is_better_than(&self, member: &Follower, timeline: &Timeline) -> bool {
+        let Probation { since, length_ms } = self.probation;
+        let keeps_lagging = length_ms >= CHRONIC_PROBATION_MS && timeline.awake - since < length_ms;
+        let theirs = member.fitness(timeline);
+        self.claim(timeline) > Fitness { is_prompt: theirs.is_prompt || keeps_lagging, ..theirs }
     }
 }
 
@@ -382,7 +393,7 @@ impl Followers {
                 };
             }
             let is_as_good = |other: &&Follower| {
-                other.fitness(timeline) >= spare.claim(timeline) || (far == Some(other.copy) && !may_be_far)
+                !spare.is_better_than(other, timeline) || (far == Some(other.copy) && !may_be_far)
             };
             let is_better =
                 lateness <= CURRENT_MS && staying.clone().filter(is_as_good).count() < target as usize;

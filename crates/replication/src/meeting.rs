@@ -74,7 +74,22 @@ impl Replication {
             None if is_greeted => self.tenure_as_before(),
             _ => return false,
         };
+        // The terms of a foreign node's set would make this replica refuse its own master, and end its hold.
+        if is_greeted
+            && !self.is_refused_as_foreign(tenure)
+            && self.link.as_mut().is_some_and(|link| link.refuses_master(now_ms, &mut self.feed.insync))
+        {
+            return true;
+        }
         self.meet(now_ms, tenure)
+    }
+
+    /// Whether the node at the master's address is another one, from which this replica takes nothing.
+    fn is_refused_as_foreign(&self, tenure: Tenure) -> bool {
+        let is_foreign = matches!(tenure, Tenure::Stranger | Tenure::Intruder);
+        let Some(link) = self.link().filter(|_| is_foreign) else { return false };
+        let (own, master, _) = self.facts(link, tenure);
+        matches!(decide(&own, &master), Verdict::Refuse(Objection::Stranger | Objection::Forgot))
     }
 
     /// Decides about a master of this `tenure`, and acts on that. Returns whether this attempt to synchronise ends.

@@ -392,7 +392,7 @@ impl Replication {
         let link = self.link.as_mut()?;
         let event = link.handle_bytes(now_ms, input);
         self.custody.liveness.note_bytes(now_ms, link.state() == LinkState::Connected);
-        if link.refuses_master(now_ms, &mut self.feed.insync) || self.judge_master(now_ms) {
+        if self.judge_master(now_ms) {
             return None;
         }
         let event = match event {

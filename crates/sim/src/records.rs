@@ -73,10 +73,7 @@ impl World {
 
     /// Checks that no client knows of the writes that node `n` drops without setting them aside (rule 11).
     pub(super) fn check_drop(&mut self, n: usize, copy: CopyId, had: &Data, by: &Data) {
-        // A node may go back further than it has to, and then gets those writes from its master again.
-        if self.servers[n].of.is_some_and(|of| self.nodes[of].holds().changes.begins_with(&had.changes)) {
-            return;
-        }
+        let masters = self.servers[n].of.map(|of| self.nodes[of].holds());
         let (members, was_member) =
             (self.members(), self.records.newest().is_some_and(|record| record.has(copy)));
         let is_left_to_set = |changes: &Chain| {
@@ -84,7 +81,7 @@ impl World {
                 && members.iter().any(|member| self.nodes[*member].holds().changes.begins_with(changes))
         };
         if let Err(breach) =
-            Promise::check_drop(had, by, self.nodes[n].member().terms().epoch, is_left_to_set)
+            Promise::check_drop(had, by, masters, self.nodes[n].member().terms().epoch, is_left_to_set)
         {
             self.breached(n, breach);
         }

@@ -224,9 +224,14 @@ impl Promise {
     pub fn check_drop(
         had: &Data,
         by: &Data,
+        masters: Option<Data>,
         epoch: u64,
         is_left_to_set: impl Fn(&Chain) -> bool,
     ) -> Result<(), Breach> {
+        // A node that goes back further than it has to gets those writes again, from the data that are its `masters`.
+        if masters.is_some_and(|data| data.changes.begins_with(&had.changes)) {
+            return Ok(());
+        }
         for (changes, change) in had.changes.beyond(had.changes.shared_with(&by.changes).len()) {
             if change.told_in.get().is_some_and(|told_in| told_in <= epoch || !is_left_to_set(changes)) {
                 return Err(Breach::Lost("drops an acknowledged write".into()));
@@ -297,7 +302,7 @@ mod tests {
             answer(&mut promise, Kind::Read, &first, 2, Outcome::Sent),
             Err(Breach::Stale(_))
         );
-        assert!(Promise::check_drop(&lost, &kept, 1, |_| true).is_err());
+        assert!(Promise::check_drop(&lost, &kept, Some(kept.clone()), 1, |_| true).is_err());
     }
 
     #[test]

@@ -154,10 +154,8 @@ impl Node {
 
     /// The offset up to which the disk has every change.
     fn synced_offset(&self) -> u64 {
-        match self.disk.points.get(self.disk.synced.wrapping_sub(1)) {
-            _ if self.disk.synced == self.disk.points.len() => self.offset(),
-            point => point.map_or(0, |point| point.offset),
-        }
+        let unsynced = self.disk.points.get(self.disk.synced);
+        unsynced.map_or(self.offset(), |first| first.offset.saturating_sub(first.unit.len() as u64))
     }
 
     fn write_notes(&mut self) {

@@ -229,6 +229,20 @@ fn join_and_lag(stage: &mut Stage, epoch: u64) -> Ms {
 }
 
 #[test]
+fn a_spare_that_keeps_lagging_does_not_take_turns_with_a_member_that_lags() {
+    let mut stage = with_spare();
+    for epoch in [2, 4, 6, 8, 10] {
+        join_and_lag(&mut stage, epoch);
+    }
+    stage.pass(T + 10, &[B, C]);
+    stage.command(30);
+    stage.pass(210, &[C]);
+    assert_eq!(stage.wanted(), None);
+    stage.pass(T, &[C]);
+    assert_eq!(stage.wanted(), Some(set(&[A, C])), "it still replaces one that hangs");
+}
+
+#[test]
 fn a_long_probation_keeps_no_sick_replica_in_the_set() {
     let mut stage = with_spare();
     for epoch in [2, 4, 6, 8] {

@@ -112,7 +112,9 @@ impl Leader {
         let is_named = base.master.copy == me.copy;
         if is_unconfirmed && scene.members[scene.me].is_master() {
             // The record may lack a node's consent. A replica that won a usual election meanwhile has withheld its own.
-            if me.state == State::Off && !(is_named && me.wish.is_some()) {
+            // A replica that holds back needs a usual election, which the record would prevent.
+            let goes_on = is_named && me.wish.is_some() && scene.replica_that_holds_back().is_none();
+            if me.state == State::Off && !goes_on {
                 return Ok(Some(Plan::new(Purpose::Withdraw, me, Settings::default())));
             } else if let Some(required) = scene.bound_without_consent(base).filter(|_| is_named) {
                 return Ok(Some(Plan { required, ..Plan::new(Purpose::Reappoint, me, base.settings) }));
@@ -294,9 +296,20 @@ impl Scene<'_> {
         peers.find(|(_, peer)| peer.held.is_some_and(|held| held.copy == copy)).map(|(id, _)| *id)
     }
 
+    /// A replica of this master that keeps its data, because the master was restarted without them.
+    fn replica_that_holds_back(&self) -> Option<Key> {
+        self.members.replicas_of(self.me).find(|(_, node)| node.standing.master_forgot).map(|(key, _)| key)
+    }
+
     fn plan_start(&self, me: &Summary, settings: Settings) -> Planned {
         if self.members[self.me].is_replica() || self.hands_over {
             return Ok(None);
+        }
+        if let Some(key) = self.replica_that_holds_back().filter(|_| me.state == State::Off) {
+            let name = self.node_name(key);
+            return Err(format!(
+                "{name} has writes that this master has lost in its restart, and takes over first"
+            ));
         }
         let mut required = BTreeSet::new();
         for key in self.nodes_of(self.shard()) {

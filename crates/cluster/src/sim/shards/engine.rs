@@ -211,10 +211,11 @@ impl World {
         }
         self.report_disk(host);
         // A firewall in front of a master's port also stops its replicas.
+        let is_blocked =
+            |end: &usize| self.hosts[*end].port_blocked_until > self.now && self.nodes[*end].is_master();
+        let blocked = Vec::from_iter((0..self.hosts.len()).filter(is_blocked));
         let (hosts, routes, now) = (&self.hosts, &self.net.routes, self.now);
-        let passes = |end: usize| {
-            hosts[end].power && (hosts[end].port_blocked_until <= now || hosts[end].following.is_some())
-        };
+        let passes = |end: usize| hosts[end].power && !blocked.contains(&end);
         self.nodes[host].work(now * MS, |from| passes(from) && passes(host) && routes.is_open(from, host));
         self.carry_out_node(host);
         self.load_migrations(host);
@@ -312,17 +313,19 @@ impl World {
 
     /// Checks that no client knows of the writes that a node drops without setting them aside (rule 11).
     fn check_drop(&mut self, host: usize, copy: redoubt_insync::CopyId, had: &Data, by: &Data) {
-        // A node may go back further than it has to, and then gets those writes from its master again.
-        let master = self.master_of(host).filter(|master| *master != host);
-        if master.is_some_and(|master| self.nodes[master].holds().changes.begins_with(&had.changes)) {
-            return;
-        }
+        let master = self.master_of(host).filter(|master| *master != host).map(|master| &self.nodes[master]);
         let is_left_to_set = |changes: &Chain| {
             let has_them = |member: &usize| self.nodes[*member].holds().changes.begins_with(changes);
             self.newest_record(host)
                 .is_some_and(|record| !record.has(copy) && self.members_of(&record).iter().any(has_them))
         };
-        let checked = Promise::check_drop(had, by, self.nodes[host].member().terms().epoch, is_left_to_set);
+        let checked = Promise::check_drop(
+            had,
+            by,
+            master.map(Node::holds),
+            self.nodes[host].member().terms().epoch,
+            is_left_to_set,
+        );
         self.require_promise(host, checked);
     }
 

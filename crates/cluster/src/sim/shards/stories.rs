@@ -1,6 +1,7 @@
 //! Stories of shards with in-sync sets: how long clients wait, and the ways out for an operator.
 
 use redoubt_insync::Settings;
+use redoubt_replication::hold::Hold;
 use redoubt_simkit::time::MS;
 use redoubt_simnode::{Damage, Disk, Persistence};
 
@@ -578,4 +579,53 @@ fn a_first_record_and_a_migration_do_not_wait_for_each_other() {
         assert!(world.run_until(world.now + 5000, |world| world.nodes[1].member().is_serving()), "{delay}");
         world.become_whole();
     }
+}
+
+#[test]
+fn a_replica_learns_nothing_of_the_set_of_a_stranger_at_its_masters_address() {
+    let mut world = World::with_whole_sets(1, plan(3, 1));
+    world.configure_set(0, 0);
+    assert!(world.run_until(world.now + 3000, |world| !world.nodes[3].member().is_on()));
+    // The replica stays one, and finds the master of another shard where its own was.
+    world.net.routes.cut(2, 3);
+    world.net.routes.cut(4, 3);
+    [0, 1].into_iter().for_each(|host| world.kill(host, true));
+    world.plan.swaps.push((0, 1));
+    world.start(1);
+    let is_refused = |world: &World| world.nodes[3].repl.hold() == Some(Hold::Stranger);
+    assert!(world.run_until(world.now + 3000, is_refused));
+    assert!(!world.nodes[3].member().is_on());
+    world.become_whole();
+}
+
+#[test]
+fn a_master_that_forgot_begins_no_set_that_would_keep_its_replica_from_taking_over() {
+    // The master gets its directive after the replica has held back, or just before.
+    for is_early in [false, true] {
+        let sets = plan(3, 1).sets.map(|sets| Sets { settings: Settings::default(), toggles: true, ..sets });
+        let mut world = World::with_whole_sets(1, Plan { sets, ..plan(3, 1) });
+        world.run_until(world.now + 2000, |_| false);
+        let had = world.nodes[3].data.clone();
+        [1, 2].into_iter().for_each(|voter| world.net.routes.cut(voter, 3));
+        world.lose_data(0, None);
+        world.start(0);
+        if !is_early {
+            assert!(world.run_until(world.now + 3000, |world| world.nodes[3].repl.hold().is_some()));
+        }
+        world.configure_set(0, 1);
+        world.run_until(world.now + 5000, |_| false);
+        world.net.routes.heal_all();
+        assert!(world.run_until(world.now + 15_000, |world| world.nodes[3].is_master()), "{is_early}");
+        assert!(!had.is_empty() && had.changes_beyond(&world.nodes[3].data) == 0);
+    }
+}
+
+#[test]
+fn a_promoted_master_whose_port_is_blocked_is_replaced_too() {
+    let mut world = World::with_whole_sets(1, plan(3, 1));
+    world.kill(0, true);
+    assert!(world.outage(3000).is_some());
+    world.become_whole();
+    world.block_port(3, 20_000);
+    assert!(world.outage(10_000).is_some());
 }
