@@ -8,7 +8,7 @@ use rand::{RngExt, SeedableRng};
 use rand_xoshiro::Xoshiro256PlusPlus;
 use redoubt_insync::Sickness;
 use redoubt_insync::plan::PATIENCE_MS;
-use redoubt_simnode::Persistence;
+use redoubt_simnode::Node;
 
 use super::checks::Rule;
 use super::files::Folder;
@@ -94,7 +94,7 @@ impl BadDisks {
             return;
         }
         let mut nodes = Vec::from_iter(0..world.nodes.len());
-        world.nodes.iter_mut().for_each(|node| node.config.persistence = Persistence::Always);
+        world.nodes.iter_mut().for_each(Node::sync_each_write);
         nodes.iter().for_each(|n| world.kill_node(*n));
         let liar = self.rng.random_range(0..nodes.len());
         world.trace(|w| format!("all hosts lose their power, and the disk of {} lies", w.node_name(liar)));

@@ -6,7 +6,7 @@
 
 use redoubt_insync::record::has_leapt;
 use redoubt_sentinel::core::insync::Record;
-use redoubt_simnode::Exception;
+use redoubt_simnode::{Exception, Persistence};
 
 use super::checks::Rule;
 use super::world::World;
@@ -75,7 +75,8 @@ impl World {
         let has_set = records.told_epoch > 0;
         records.told_epoch = terms.epoch;
         for (epoch, why) in records.losses.extract_if(..=terms.epoch, |_, _| true) {
-            if records.all[&epoch].master.copy == node.member().copy() {
+            let may_lose = why != Exception::PowerCut || self.plan.persistence != Persistence::Always;
+            if may_lose && records.all[&epoch].master.copy == node.member().copy() {
                 self.promise.begin_anew(why, terms, keys.clone(), &node.data);
             }
         }

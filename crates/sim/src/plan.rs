@@ -284,7 +284,7 @@ impl Plan {
             // Each setting is mostly the one that `redoubtctl init` writes.
             let (target, min) = (*pick(&mut rng, &[1, 1, 1, 2, 3]), u32::from(rng.random_ratio(1, 5)));
             plan.syncs_alone = scenario == Scenario::BadDisks || rng.random_ratio(2, 3);
-            if scenario != Scenario::BadDisks && rng.random_ratio(1, 8) {
+            if rng.random_ratio(if scenario == Scenario::BadDisks { 1 } else { 2 }, 3) {
                 plan.persistence = Persistence::Always;
             }
             let max_unacknowledged_ms =

@@ -1,4 +1,4 @@
-//! Clients' requests, and their replies: these wait for the set, and those to pops outlast the master's term (rule 12).
+//! Clients' requests, and their replies: these wait for the set and the file, and those to pops outlast the master's term (rule 12).
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -12,14 +12,23 @@ use crate::{Data, Key, Kind, Node, Output, Reply, Request};
 #[derive(Debug, Default)]
 pub(crate) struct Waiting {
     /// The offset up to which the set has acknowledged this term.
-    kept: u64,
-    /// The replies that wait for the set, each with its place, and with the offset after its command.
-    replies: Vec<(u64, u64, Reply)>,
+    pub kept: u64,
+    replies: Vec<Held>,
     doubts: Vec<Doubt>,
     /// The offset after each key's last write on this node.
     changed_at: BTreeMap<Key, u64>,
     /// With a bounded loss: the data after each write that may still be lost, with its time.
     young: VecDeque<(Ms, Data)>,
+}
+
+/// A reply that waits for the set and the file.
+#[derive(Debug)]
+struct Held {
+    reply: Reply,
+    /// The offset that the set has to acknowledge.
+    place: u64,
+    /// The offset after the last change that the reply tells of.
+    seen: u64,
 }
 
 /// The reply to a pop that waits for its fate.
@@ -61,15 +70,17 @@ impl Node {
             _ => Reply::new(request.without_freshness(), &self.outgrown(bound_ms.into()), terms, true),
         };
         let member = &mut self.repl.feed.insync;
+        let seen = if kind == Kind::PlainRead {
+            self.waiting.changed_at.get(&key).copied().unwrap_or(0)
+        } else {
+            end
+        };
         let place = match kind {
             _ if !member.replies_wait() => 0,
-            Kind::PlainRead => {
-                member.place_of_read(now_ms, end, self.waiting.changed_at.get(&key).copied().unwrap_or(0))
-            }
+            Kind::PlainRead => member.place_of_read(now_ms, end, seen),
             _ => member.place_of_reply(now_ms, end),
         };
-        self.waiting.replies.push((place, end, reply));
-        self.release_replies(self.waiting.kept);
+        self.waiting.replies.push(Held { reply, place, seen });
         self.settle(now);
     }
 
@@ -92,15 +103,20 @@ impl Node {
 
     pub(crate) fn release_replies(&mut self, kept: u64) {
         self.waiting.kept = kept;
-        let released = self.waiting.replies.extract_if(.., |(place, ..)| *place <= kept);
-        self.outputs.extend(released.map(|(.., reply)| Output::Reply(reply)));
+        if !self.is_master() && !self.waiting.replies.is_empty() {
+            return self.void_replies();
+        }
+        let committed = self.committed_offset().unwrap_or(u64::MAX);
+        let released =
+            self.waiting.replies.extract_if(.., |held| held.place <= kept && held.seen <= committed);
+        self.outputs.extend(released.map(|held| Output::Reply(held.reply)));
     }
 
     /// Fails the replies that wait, except for those to pops.
     pub(crate) fn void_replies(&mut self) {
         let (replid, until_ms) = (self.repl.feed.lineage().replid(), self.now_ms() + LONGEST_DOUBT_MS);
         self.waiting.kept = 0;
-        for (_, end, reply) in std::mem::take(&mut self.waiting.replies) {
+        for Held { reply, seen: end, .. } in std::mem::take(&mut self.waiting.replies) {
             if reply.is_pop() {
                 self.waiting.doubts.push(Doubt { reply, place: (replid, end), until_ms });
             } else {

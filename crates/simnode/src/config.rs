@@ -12,7 +12,7 @@ pub enum Persistence {
     Snapshots,
     /// An append-only file with `appendfsync everysec`, and a mark.
     EverySecond,
-    /// An append-only file with `appendfsync always`. In this model its syncs take no time, and never fail.
+    /// An append-only file with `appendfsync always`.
     Always,
 }
 
@@ -55,7 +55,7 @@ impl Default for Config {
             master: None,
             insync: Settings::default(),
             feed: FeedConfig { diskless_sync_delay_ms: 0, ..FeedConfig::default() },
-            persistence: Persistence::EverySecond,
+            persistence: Persistence::Always,
             syncs_alone: true,
             rejoin_guard: false,
             zone: String::new(),

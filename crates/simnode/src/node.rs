@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
-use redoubt_insync::{CopyId, Member, Ms, Order, Settings, Sickness, Step};
+use redoubt_insync::{CopyId, Member, Ms, Order, Receipt, Settings, Sickness, Step};
 use redoubt_replication::failover::{FailoverRequest, FailoverStep};
 use redoubt_replication::hold::Standing;
 use redoubt_replication::info::{FailoverState, LinkState};
@@ -325,7 +325,8 @@ impl Node {
             self.settle_member();
         }
         let receipt = self.member().receipt(self.offset()).filter(|_| self.config.priority > 0);
-        self.repl.set_receipt(receipt);
+        let committed = self.committed_offset().unwrap_or(u64::MAX);
+        self.repl.set_receipt(receipt.map(|it| Receipt { offset: it.offset.min(committed), ..it }));
         self.carry_out_link();
         self.feed_replicas();
     }
@@ -381,6 +382,7 @@ impl Node {
                 Notice(text) | Warning(text) => self.outputs.push_back(Output::Log(text)),
             }
         }
+        self.release_replies(self.waiting.kept);
         self.settle_doubts();
     }
 

@@ -17,7 +17,7 @@ use crate::{Chain, Data, Key};
 /// A case in which acknowledged writes may be lost. Each is a row of the manual's table of losses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Exception {
-    /// The set has gone on by itself after all its hosts lost their power.
+    /// The set has gone on by itself after all its hosts lost their power, and not all of them sync each write.
     PowerCut,
     /// A disk has lost synced writes, and the node that has them was away for too long.
     LyingDisk,

@@ -21,8 +21,6 @@ const MOST_NOTES: usize = 16;
 pub(crate) struct Syncing {
     /// The data file does not hold the data in memory, and needs a new base.
     pub is_stale: bool,
-    /// The node may have acknowledged a change that the kernel lacks.
-    has_run_ahead: bool,
     /// The time at which the sync ends, and the number of points that it covers.
     sync: Option<(Us, usize)>,
     /// The time at which the last sync began.
@@ -64,7 +62,7 @@ impl Node {
     }
 
     fn is_disk_stuck(&self) -> bool {
-        (self.disk.is_stuck || self.sickness.is_some()) && self.config.persistence != Persistence::Always
+        self.disk.is_stuck || self.sickness.is_some()
     }
 
     /// Whether an append-only file is in force.
@@ -74,7 +72,7 @@ impl Node {
 
     /// Whether an append-only file holds the data, and takes every change.
     pub(crate) fn has_sound_file(&self) -> bool {
-        self.is_filed() && !self.syncing.has_run_ahead && self.disk.hole.is_none()
+        self.is_filed() && self.disk.hole.is_none()
     }
 
     /// Adds the `unit` that has just changed the data to the append-only file.
@@ -102,6 +100,8 @@ impl Node {
         self.write_data();
         self.write_notes();
         self.drive_syncs();
+        let limit = self.committed_offset().into_iter().chain(self.recorder.unsynced_from()).min();
+        self.repl.feed.insync.set_awaited_sync(limit);
         let (disk, repl) = (&mut self.disk, &self.repl);
         let is_known = repl.link().is_some() || repl.feed.backlog().is_some();
         disk.has_lineage = is_known || (disk.has_lineage && repl.feed.is_guarded());
@@ -114,8 +114,6 @@ impl Node {
 
     fn write_data(&mut self) {
         if self.is_disk_stuck() {
-            self.syncing.has_run_ahead |=
-                self.disk.written < self.disk.points.len() && !self.member().syncs();
             return;
         }
         // A file that no replica could continue begins anew when the node has a history.
@@ -141,10 +139,7 @@ impl Node {
         }
 
         let disk = &mut self.disk;
-        (disk.written, self.syncing.has_run_ahead) = (disk.points.len(), false);
-        if self.config.persistence == Persistence::Always {
-            (disk.synced, disk.hole, self.syncing.sync) = (disk.written, None, None);
-        }
+        disk.written = disk.points.len();
         if disk.synced > MOST_POINTS && disk.hole.is_none() && self.syncing.sync.is_none() {
             disk.points.drain(..MOST_POINTS / 2);
             disk.synced -= MOST_POINTS / 2;
@@ -154,8 +149,26 @@ impl Node {
 
     /// The offset up to which the disk has every change.
     fn synced_offset(&self) -> u64 {
-        let unsynced = self.disk.points.get(self.disk.synced);
-        unsynced.map_or(self.offset(), |first| first.offset.saturating_sub(first.unit.len() as u64))
+        self.offset_before(self.disk.synced)
+    }
+
+    /// The offset beyond which the node acknowledges nothing, if it has an append-only file: that of the changes in the
+    /// file, or with `appendfsync always` of those on disk.
+    pub(crate) fn committed_offset(&self) -> Option<u64> {
+        let syncs = self.config.persistence == Persistence::Always;
+        self.is_filed().then(|| self.offset_before(if syncs { self.disk.synced } else { self.disk.written }))
+    }
+
+    /// The offset at which the change begins that follows so many `points` of the file, or else the stream's end.
+    fn offset_before(&self, points: usize) -> u64 {
+        let next = self.disk.points.get(points);
+        next.map_or(self.offset(), |next| next.offset.saturating_sub(next.unit.len() as u64))
+    }
+
+    /// CONFIG SET appendfsync always, up to the end of its first sync.
+    pub fn sync_each_write(&mut self) {
+        self.save();
+        self.config.persistence = Persistence::Always;
     }
 
     fn write_notes(&mut self) {
@@ -168,7 +181,6 @@ impl Node {
         let synced = self.disk.points.get(self.disk.synced.wrapping_sub(1));
         self.recorder.update(self.now_ms(), &self.repl, files, || synced?.at());
         let (disk, member) = (&mut self.disk, &mut self.repl.feed.insync);
-        member.set_awaited_sync(self.recorder.unsynced_from());
         (disk.terms, disk.is_memory_damaged) = (member.terms(), false);
         disk.has_lied &= member.has_rebooted();
         match self.recorder.past() {
@@ -188,7 +200,7 @@ impl Node {
         let (copy, terms) = (self.member().copy(), self.member().terms());
         let is_filed = self.is_filed() && terms.settings.is_on();
         let persistence = self.config.persistence;
-        if persistence == Persistence::EverySecond {
+        if persistence != Persistence::Snapshots {
             self.drive_sync();
         }
         // The claim of a former copy ends at once.
@@ -260,7 +272,14 @@ impl Node {
             return None;
         }
         let begins_epoch = self.is_master() && Some(self.synced_offset()) < self.recorder.unsynced_from();
-        Some(self.syncing.synced_at + if self.member().syncs() || begins_epoch { 0 } else { SECOND })
+        Some(
+            self.syncing.synced_at
+                + if self.member().syncs() || begins_epoch || self.config.persistence == Persistence::Always {
+                    0
+                } else {
+                    SECOND
+                },
+        )
     }
 
     pub(crate) fn next_file_timer(&self, now: Us) -> Option<Us> {
@@ -273,7 +292,7 @@ impl Node {
     /// The mark that the process leaves behind if it ends now.
     pub(crate) fn mark(&self) -> Option<Proof> {
         let has_mark = self.config.persistence == Persistence::EverySecond && self.member().is_on();
-        if !has_mark || !self.is_filed() || self.syncing.has_run_ahead {
+        if !has_mark || !self.is_filed() {
             return None;
         }
         Some(Proof { copy: Some(self.member().copy()), written: self.disk.point_before_end(0).place()? })

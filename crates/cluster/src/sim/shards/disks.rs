@@ -72,7 +72,7 @@ impl World {
         let has_power: bool = self.rng.random();
         if is_silent && !has_power {
             // Only a node that syncs each write takes its disk's word after a power cut.
-            self.nodes[host].config.persistence = redoubt_simnode::Persistence::Always;
+            self.nodes[host].sync_each_write();
         }
         self.kill(host, has_power);
         others.iter().for_each(|other| self.kill(*other, true));

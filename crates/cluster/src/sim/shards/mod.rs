@@ -157,7 +157,7 @@ impl Plan {
         let target = if toggles && rng.random_bool(0.5) { 0 } else { [1, 1, 2][rng.random_range(0..3)] };
         let settings =
             Settings { target, min: u32::from(target > 0 && rng.random_bool(0.1)), ..Settings::default() };
-        let durable = [0.0, 0.0, 0.0, 0.5, 1.0][rng.random_range(0..5)];
+        let durable = [0.0, 0.0, 0.5, 1.0, 1.0][rng.random_range(0..5)];
         Plan {
             masters,
             replicas,

@@ -165,7 +165,9 @@ impl World {
             self.checks.break_rule(self.now, format!("host {host} has begun a set beside a Redis node"));
         }
         self.tell_engine(host, 1, Event::Command);
-        let loss = self.shards.chosen.remove(&order.copy);
+        let is_durable = self.sets().durable == 1.0;
+        let loss =
+            self.shards.chosen.remove(&order.copy).filter(|why| *why != Exception::PowerCut || !is_durable);
         if loss.is_some() {
             let is_elsewhere =
                 |other: &usize| self.shards.engines[*other].map.shard != self.shards.engines[host].map.shard;

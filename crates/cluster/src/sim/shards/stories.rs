@@ -217,6 +217,7 @@ fn a_member_whose_disk_fails_leaves_the_takeover_to_another() {
 fn a_master_that_died_while_it_turned_its_set_off_still_waits_after_its_restart() {
     let mut world = World::with_whole_sets(9, plan(1, 2));
     world.nodes[0].config.persistence = Persistence::Always;
+    world.run_until(world.now + 20, |_| false);
     world.configure_set(0, 0);
     let is_off =
         |world: &World| world.bus(0).unwrap().record().is_some_and(|record| !record.settings.is_on());
