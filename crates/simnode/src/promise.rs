@@ -56,9 +56,10 @@ pub struct Request {
 }
 
 impl Request {
-    /// The same request, for a reply that promises only old writes.
+    /// The same request, for a reply that promises only old writes, and so has no fate.
     pub(crate) fn without_freshness(self) -> Request {
-        Request { known: Chain::default(), ..self }
+        let kind = if self.kind == Kind::Pop { Kind::Write } else { self.kind };
+        Request { known: Chain::default(), kind, ..self }
     }
 }
 
