@@ -162,6 +162,11 @@ fn a_replica_that_copies_a_master_which_forgot_is_found() {
 }
 
 #[test]
+fn a_node_that_copies_a_new_master_which_has_started_empty_is_found() {
+    assert_eq!(found(Flaw::Replica(ReplicaMistake::CopiesEmptySuccessor)), Rule::LastCopy);
+}
+
+#[test]
 fn a_sentinel_that_tells_a_replica_to_follow_despite_its_hold_is_found() {
     assert_eq!(
         found_in(Scenario::Storm, 483, Flaw::Sentinel(SentinelMistake::CorrectsForAnyMaster)),
@@ -193,7 +198,7 @@ fn a_sick_master_that_stays_is_found() {
 #[test]
 fn a_recovery_that_does_not_wait_for_the_whole_set_is_found() {
     assert_eq!(
-        found_in(Scenario::SickHosts, 97, Flaw::Sentinel(SentinelMistake::RecoversTooEarly)),
+        found_in(Scenario::SickHosts, 161, Flaw::Sentinel(SentinelMistake::RecoversTooEarly)),
         Rule::Fullest
     );
 }
@@ -233,10 +238,10 @@ fn trusts_disk((first_seed, mistake): (u64, Mistake)) {
 in_parts!(too_much_trust_in_a_disk_is_found, trusts_disk:
     replies_before_sync = (0, super::Mistake::RepliesBeforeSync),
     gives_up_on_sick_disk = (0, super::Mistake::GivesUpOnSickDisk),
-    claims_before_sync = (0, super::Mistake::ClaimsBeforeSync),
-    outruns_its_claim = (2175, super::Mistake::OutrunsItsClaim),
+    claims_before_sync = (43, super::Mistake::ClaimsBeforeSync),
+    outruns_its_claim = (2591, super::Mistake::OutrunsItsClaim),
     goes_alone_unsynced = (35, super::Mistake::GoesAloneUnsynced),
-    forgets_its_wish = (200, super::Mistake::ForgetsItsWish),
+    forgets_its_wish = (208, super::Mistake::ForgetsItsWish),
     forgets_failed_sync = (0, super::Mistake::ForgetsFailedSync),
     trusts_damaged_file = (0, super::Mistake::TrustsDamagedFile)
 );
@@ -275,7 +280,7 @@ fn switches_of_sites_amid_faults_keep_one_history() {
 #[test]
 fn a_serving_site_that_depends_on_the_standby_is_found() {
     for (first_seed, flaw) in [
-        (0, Flaw::Node(Mistake::AdmitsStandby)),
+        (1, Flaw::Node(Mistake::AdmitsStandby)),
         (7, Flaw::Node(Mistake::StaysAtFormerSite)),
         (12, Flaw::Sentinel(SentinelMistake::SeatsStandby)),
     ] {

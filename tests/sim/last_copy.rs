@@ -96,3 +96,24 @@ fn without_a_majority_of_sentinels_a_hold_ends_by_its_timeout() {
     );
     assert_eq!(world.violation, None);
 }
+
+#[test]
+fn a_node_that_sentinels_send_to_a_new_master_which_has_restarted_empty_takes_over() {
+    // The node has missed the failover, as the old master or as a replica.
+    for absent in [0, 2] {
+        let mut world = settled(Plan { down_after_ms: 2000, ..introduced(5, 3, 3) });
+        let host = world.host_of_node(absent);
+        world.nodes[1].config.priority = 1;
+        world.partition(&[host]);
+        world.kill_node(2 - absent);
+        assert!(world.run_until(20 * SECOND, |w| w.nodes[1].is_master()));
+        world.run(SECOND);
+        let had = world.nodes[absent].data.clone();
+        world.kill_node(1);
+        world.servers[1].folder = Folder::Empty;
+        world.start_node(1);
+        world.partition(&[]);
+        assert!(world.run_until(50 * SECOND, |w| w.nodes[1].is_linked()), "{absent}: {:?}", world.violation);
+        assert_eq!((had.changes_beyond(&world.nodes[1].data), &world.violation), (0, &None), "{absent}");
+    }
+}

@@ -100,7 +100,7 @@ pub(super) struct Custody {
     /// In a cluster, the id of the master.
     node: Option<String>,
     followed: Option<Followed>,
-    /// The node that has replaced this one as the master, until this one has followed it.
+    /// The node that has replaced this one or its master, until this one has followed it.
     successor: Option<String>,
     /// A redoubt-sentinel has contacted this node.
     has_sentinels: bool,
@@ -112,6 +112,8 @@ pub(super) struct Custody {
     /// The end of a hold that a change of role has interrupted. Until then `followed` stays, since an order that is older
     /// than the hold may lead this node back to the master that forgot.
     remembers_until_ms: Option<u64>,
+    /// The offset of this node's last change when that hold was interrupted. The master cannot have had any later one.
+    changed_at_hold: u64,
 }
 
 impl Replication {
@@ -151,7 +153,8 @@ impl Replication {
         self.custody.followed = Some(master);
     }
 
-    /// Records that the master which this node has just been given has taken its place, and so should have its data.
+    /// Records that the master which this node has just been given has taken its place or its master's, and so should have
+    /// its data.
     pub fn note_replaced(&mut self) {
         self.custody.successor = self.master_name();
     }
@@ -238,8 +241,9 @@ impl Replication {
         if self.follows_as_before() {
             return;
         }
-        if may_return {
-            self.custody.remembers_until_ms = self.hold_due_ms().or(self.custody.remembers_until_ms);
+        if may_return && let Some(until_ms) = self.hold_due_ms() {
+            self.custody.remembers_until_ms = Some(until_ms);
+            self.custody.changed_at_hold = self.feed.lineage.changed_at();
         }
         self.custody.hold = None;
         if self.custody.remembers_until_ms.is_none() {
@@ -323,7 +327,10 @@ impl Replication {
         if self.is_unidentified() {
             return Tenure::Stranger;
         }
-        let (changed_at, was_linked) = (self.feed.lineage.changed_at(), self.was_linked_until(now_ms));
+        let (mut changed_at, was_linked) = (self.feed.lineage.changed_at(), self.was_linked_until(now_ms));
+        if self.custody.remembers_until_ms.is_some() {
+            changed_at = self.custody.changed_at_hold;
+        }
         let Some(link) = &mut self.link else { return Tenure::Settled };
         match link.offered() {
             Some((_, offset)) if was_linked && offset < changed_at => {

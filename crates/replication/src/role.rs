@@ -285,6 +285,7 @@ impl Replication {
     pub fn promote(&mut self, now_ms: u64) -> bool {
         self.told();
         let differs = self.may_differ();
+        self.note_link_ends();
         let Some(link) = self.link.take() else { return false };
         (self.may_differ, self.has_other_counts) = (false, false);
         self.forget_other_master();

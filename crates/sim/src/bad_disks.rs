@@ -53,7 +53,8 @@ impl BadDisks {
         let Some(master) = master_of(world) else { return };
         match self.rng.random_range(0..10) {
             0 | 1 => self.damage(world),
-            2 => self.fill_disk(world, master),
+            2 if world.plan.seed.is_multiple_of(2) => self.fill_disk(world, master),
+            2 => self.hang_sync(world, master),
             3 => self.fail_sync(world, master),
             8 | 9 => self.lose_synced_writes(world),
             _ => self.crash_at_some_step(world, master),
@@ -157,6 +158,17 @@ impl BadDisks {
         world.kill_node(master);
         world.start_node(master);
         self.run_a_while(world);
+    }
+
+    /// Lets the sync of a write hang on a master that is alone, until its host crashes.
+    fn hang_sync(&mut self, world: &mut World, master: usize) {
+        leave_alone(world, master);
+        self.run_a_while(world);
+        world.trace(|w| format!("the next sync of {} hangs", w.node_name(master)));
+        world.execute(master, true);
+        world.nodes[master].sickness = Some(Sickness::DiskHangs);
+        self.run_a_while(world);
+        crash(world, master);
     }
 
     /// Fails a sync of a master that is alone. The master is killed before it has a new base, and later loses its power.

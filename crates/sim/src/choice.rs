@@ -24,7 +24,8 @@ impl World {
         let Some(&replica) = members.iter().find(|n| self.servers[**n].of.is_some()) else { return };
         let target = self.plan.insync.map_or(0, |settings| settings.target as usize);
         if self.plan.replicas > target {
-            self.nodes[replica].sickness = Some(Sickness::DiskFails);
+            // A replica with a sick disk would leave anyway, since it acknowledges nothing.
+            self.nodes[replica].sickness = Some(Sickness::WorkersStuck);
             if !self.run_until(bound, |w| !w.members().contains(&replica)) {
                 self.violated(Rule::Service, "a sick replica stays in the set beside a healthy spare".into());
             }

@@ -2,8 +2,8 @@
 //! stranger, unless a person said so.**
 //!
 //! It is checked apart from what the nodes decide. When a master starts, each replica whose writes it really lacks gets a
-//! *claim*, and no node with a claim may copy that master. These are the limits of the rule (docs/last-copy.md), at which
-//! there is no claim or it ends:
+//! *claim*, and no node with a claim may copy that master. Nor may a node that a Sentinel has sent to a master which started
+//! empty. These are the limits of the rule (docs/last-copy.md), at which there is no claim or it ends:
 //!
 //! - The replica is a Redis, is empty, may not be promoted, has not heard from a Sentinel of ours, had lost its link before
 //!   the master died, has lost its own files, or was restarted as a master.
@@ -26,6 +26,8 @@ pub(super) struct Witness {
     /// The master to which the node's link was up until that master died, unless the node has synchronised since.
     lost_master: Option<usize>,
     claim: Option<Claim>,
+    /// The master that a Sentinel has given this process, until the node has synchronised.
+    sent_to: Option<usize>,
     is_linked: bool,
     holds_back: bool,
 }
@@ -76,7 +78,7 @@ impl World {
     /// Gives a restarted master's replicas their claims to keep their data, unless an operator has chosen its data.
     pub(super) fn note_start(&mut self, n: usize, folder: Folder) {
         let (of, witness) = (self.servers[n].of, &mut self.servers[n].witness);
-        witness.is_linked = false;
+        (witness.is_linked, witness.sent_to) = (false, None);
         if of.is_none() || of != witness.lost_master || folder != Folder::Whole {
             *witness = Witness::default();
         }
@@ -110,9 +112,30 @@ impl World {
         self.servers[n].witness.claim.filter(|claim| claim.against == master && self.now < claim.until)
     }
 
+    /// Whether a Sentinel has sent a node that could take over to a master which has just started empty, and has these `data`.
+    fn is_sent_to_empty_master(&self, n: usize, of: usize, data: &Data) -> bool {
+        let (node, master) = (&self.nodes[n], &self.nodes[of]);
+        let could_take_over =
+            node.repl.has_sentinels() && !node.config.is_redis() && node.config.priority != 0;
+        let is_recent =
+            self.now < self.servers[of].started_at + node.config.feed.hold_timeout_ms * MS * 9 / 10;
+        self.plan.insync.is_none()
+            && self.servers[n].witness.sent_to == Some(of)
+            && could_take_over
+            && is_recent
+            && master.is_master()
+            && master.has_started_empty()
+            && master.data.changes.begins_with(&data.changes)
+    }
+
     /// Checks a replica that gives up the data that it `had` for those of its master.
     pub(super) fn check_last_copy(&mut self, n: usize, had: &Data, by: &Data) {
         let Some(of) = self.servers[n].of else { return };
+        if self.is_sent_to_empty_master(n, of, by) && had.changes_beyond(by) > 0 {
+            let text =
+                format!("{} gives up its data for a new master that has started empty", self.node_name(n));
+            self.violated(Rule::LastCopy, text);
+        }
         let Some(claim) = self.claim_against(n, of) else { return };
         let lost = had.changes_beyond(by);
         if lost > 0 && (claim.has_held || self.nodes[of].shows_loss(&self.nodes[n], had, by)) {
@@ -142,7 +165,7 @@ impl World {
         self.end_claims(n);
         let server = &mut self.servers[n];
         if server.of != of {
-            server.witness.lost_master = None;
+            (server.witness.lost_master, server.witness.sent_to) = (None, of);
             server.witness.claim.take_if(|claim| !claim.has_held);
         }
     }

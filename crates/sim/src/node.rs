@@ -45,6 +45,7 @@ pub struct Server {
     /// The node's offset when it became a master.
     pub promoted_at: u64,
     pub(super) run_id: u64,
+    pub(super) started_at: Us,
     /// The last time at which the node was a guarded master.
     pub(super) guarded_at: Us,
     /// The deadline of a planned restart, which happens earlier once the node is a replica.
@@ -159,6 +160,7 @@ impl World {
         let of = self.nodes[n].config.master.as_ref().and_then(|(host, _)| self.node_at(host));
         let server = &mut self.servers[n];
         (server.life, server.of, server.run_id) = (Life::Running, of, server.run_id + 1);
+        server.started_at = self.now;
         self.note_start(n, folder);
         self.work(n);
     }

@@ -238,7 +238,7 @@ impl Node {
         self.settle(now);
     }
 
-    /// REPLICAOF, from a person or a supervisor.
+    /// REPLICAOF, from a person, or from a Sentinel or the cluster's bus, whose orders end no hold.
     pub fn follow(&mut self, now: Us, master: (String, u16), is_supervisor: bool) {
         self.now = now;
         let (now_ms, link) = (self.now_ms(), self.config.link(master));
@@ -246,6 +246,9 @@ impl Node {
             self.repl.follow_again(now_ms, "a client", is_supervisor);
         } else {
             self.repl.follow(now_ms, link);
+            if is_supervisor && self.id.is_none() {
+                self.repl.note_replaced();
+            }
         }
         self.settle(now);
     }

@@ -62,7 +62,7 @@ impl Node {
     }
 
     fn is_disk_stuck(&self) -> bool {
-        self.disk.is_stuck || self.sickness.is_some()
+        self.disk.is_stuck || self.sickness.is_some_and(|sickness| sickness != Sickness::WorkersStuck)
     }
 
     /// Whether an append-only file is in force.

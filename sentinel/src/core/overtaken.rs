@@ -9,7 +9,7 @@
 //! - The master is *guarded*: it takes no writes and feeds nobody that holds more until it is confirmed (`consent.rs`). Then
 //!   there is time to compare what each node holds.
 //!
-//! A confirmation, and an order to follow that master, end a hold. Neither is given while a replica may still take over. A
+//! A confirmation ends a hold, and so does an order to follow that master on a node of 0.5. Neither is given while a replica may still take over. A
 //! master whose data a person has chosen (`master_restored:1`) is never overtaken.
 //!
 //! A node's INFO says which data it holds: the id of a history, and how far it goes (`master_replid`). Offsets are

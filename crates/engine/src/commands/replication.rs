@@ -87,6 +87,9 @@ fn replicaof(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     }
     let text = format!("REPLICAOF {host}:{port} enabled (user request from '{client}')");
     cx.follow(host, port);
+    if cx.session.is_sentinel() {
+        cx.replication_mut().note_replaced();
+    }
     cx.replication_mut().feed.log(Level::Notice, text);
     cx.output(Output::RoleChanged);
     reply.ok();

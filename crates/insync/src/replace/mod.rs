@@ -61,7 +61,7 @@ pub enum Bond {
     Loose,
     /// The replica has followed this master, and could take over.
     Heir,
-    /// This master has replaced the node, which could take over again. Its last writes may rightly be missing there.
+    /// This master has replaced the node or its master, and the node could take over. Its last writes may rightly be missing there.
     Predecessor,
     /// The replica holds back against this master already.
     HoldsBack,

@@ -6,7 +6,7 @@
 //! phase   the leader's task                        the phase ends when
 //! vote    gets promises, and the voters' records   a majority of the newest record's seats has voted    Round::elect
 //! read    plans from that record                   it has made the record of its epoch                  Round::propose
-//! yield   stops a living master that hands over    that master has obeyed                               Round::heed
+//! yield   stops a living master (Sentinels only)   that master has obeyed                               Round::heed
 //! ask     asks the master, unless this one serves  that copy has agreed                                 Round::heed
 //! write   gives the voters the record              a majority of its seats has it on disk               Round::tally_writes
 //! tell    tells the master                         (the record is in force)

@@ -190,12 +190,18 @@ fn no_order_of_a_sentinel_that_is_older_than_a_hold_makes_the_replica_copy_the_m
     let detours: [fn(&mut World); 3] =
         [|_| {}, |world| world.nodes[1].follow(world.now * MS, address(2), true), |world| world.promote(1)];
     for (index, detour) in detours.into_iter().enumerate() {
-        for mistake in [None, Some(Mistake::ObeysStaleOrder)] {
+        for (mistake, is_redis) in [(None, false), (None, true), (Some(Mistake::ObeysStaleOrder), false)] {
             let mut world = World::supervised(15, 3);
+            if is_redis {
+                world.make_master_redis();
+            }
+            // A node would refuse a Redoubt master that has started empty for that reason alone.
+            let files = if is_redis { None } else { world.save(0) };
+            world.write_and_wait();
             world.isolate(2, true);
             world.nodes[1].repl.plant(mistake);
             let held = world.nodes[1].data.clone();
-            assert!(world.keeps_data_against(None));
+            assert!(world.keeps_data_against(files));
             detour(&mut world);
             world.run_for(2_000);
             world.nodes[1].follow(world.now * MS, address(0), true);
@@ -203,7 +209,7 @@ fn no_order_of_a_sentinel_that_is_older_than_a_hold_makes_the_replica_copy_the_m
             assert_eq!(
                 world.holds_back(1) && world.nodes[1].data == held,
                 mistake.is_none(),
-                "detour {index}"
+                "detour {index}, Redis: {is_redis}"
             );
         }
     }
