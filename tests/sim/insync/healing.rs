@@ -143,7 +143,7 @@ fn the_wish_that_brought_a_replica_in_is_no_consent_to_drop_it() {
 #[test]
 fn a_cut_off_master_keeps_a_replica_that_was_sick_until_now() {
     tell(Plan { replicas: 1, ..as_init() }, &[], |w| {
-        w.nodes[B].sickness = Some(Sickness::DiskFails);
+        w.nodes[B].sickness = Some(Sickness::WorkersStuck);
         w.run(12 * SECOND);
         cut(w, w.host_of_node(A), &[1, 2, w.host_of_node(B)]);
         w.run(1500 * MS);
@@ -207,7 +207,7 @@ fn a_sick_replica_with_the_last_copy_passes_it_on() {
     tell(as_init(), &[], |w| {
         let (member, spare) = member_and_spare(w);
         w.kill_node(spare);
-        w.nodes[member].sickness = Some(Sickness::DiskFails);
+        w.nodes[member].sickness = Some(Sickness::WorkersStuck);
         w.run(5 * SECOND);
         w.kill_node(A);
         w.servers[spare].folder = Folder::Empty;
