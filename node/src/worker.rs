@@ -16,6 +16,11 @@ use tokio::runtime::{Builder, Handle, RuntimeFlavor};
 
 use crate::fault;
 
+/// The number of tasks that a worker runs before it asks the kernel for more, although others are still ready. The runtime's
+/// queue holds 256 tasks, and those beyond it run only when it is empty. So a worker that asked sooner would serve some clients
+/// again and again, while the others wait.
+const TASKS_PER_ROUND: u32 = 1 << 16;
+
 /// The threads that serve connections. They live as long as the process.
 #[derive(Debug)]
 pub struct Workers {
@@ -31,6 +36,7 @@ impl Workers {
         for number in 0..count {
             let runtime = Builder::new_multi_thread()
                 .worker_threads(1)
+                .event_interval(TASKS_PER_ROUND)
                 .thread_name(format!("io-{number}"))
                 .thread_stack_size(STACK_BYTES)
                 .on_thread_park(move || {
