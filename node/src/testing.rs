@@ -12,6 +12,7 @@ use redoubt_wire::service::{LOADING, Service};
 use tokio::net::UnixStream;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 
+use crate::buffers::hold::Hold;
 use crate::clock;
 use crate::connection::{ClientHandle, Connection};
 use crate::shared::{Control, Shared};
@@ -46,6 +47,11 @@ impl Stage {
 
     /// Runs a command line as another client, and returns its encoded reply.
     pub fn run(&self, line: &str) -> String {
+        self.run_held(line).0
+    }
+
+    /// Like [`Stage::run`], and also returns the hold that the reply would wait for.
+    pub fn run_held(&self, line: &str) -> (String, Option<Hold>) {
         let words = split(line.as_bytes()).expect("balanced quotes");
         let args: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
         let mut reply = Reply::new(Protocol::Resp2);
@@ -54,9 +60,9 @@ impl Stage {
         let mut batch = core.engine.begin(id, clock::unix_ms()).expect("it is connected");
         batch.execute(&args, &mut reply);
         drop(batch);
-        let _ = self.shared.deliver(&mut core);
+        let hold = self.shared.deliver(&mut core).hold;
         core.disconnect(id);
-        String::from_utf8_lossy(&reply.buf).into_owned()
+        (String::from_utf8_lossy(&reply.buf).into_owned(), hold)
     }
 }
 

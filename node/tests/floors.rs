@@ -24,8 +24,15 @@ const STATES: &[&str] = &[
 ];
 
 /// The functions through which the delivery hands the engine's outputs to the parts.
-const RECEIVERS: &[&str] =
-    &["call_off_save", "call_off_snapshot", "set_aside", "feed_replicas", "stop_feeding", "take_hold"];
+const RECEIVERS: &[&str] = &[
+    "call_off_save",
+    "call_off_snapshot",
+    "set_aside",
+    "feed_replicas",
+    "stop_feeding",
+    "hold_for_set",
+    "hold_for_file",
+];
 
 fn sources() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("src")

@@ -121,14 +121,15 @@ faults:
 }
 
 #[test]
-fn with_netns_a_later_fault_does_not_hide_that_a_node_ended_by_itself() {
-    // With `appendfsync always`, a node exits when it cannot write.
+fn with_netns_and_with_redis_server_a_later_fault_does_not_hide_that_a_node_ended_by_itself() {
+    // With `appendfsync always`, Redis exits when it cannot write.
     let scratch = with_scenario(
         "{modes: [cluster], cluster: {masters: 1}, idle-ms: 0, duration-ms: 2000, recovery-ms: 1000,
           node-config: [appendonly yes, appendfsync always], load: {rate: 50, value-bytes: 5000},
           faults: [{do: disk-full, target: master, at-ms: 0, for-ms: 1500}, {do: kill, target: all, at-ms: 2000, for-ms: 0}]}",
     );
-    let comparison: Comparison = results(&scratch, COMPARE);
+    let redis = redoubt_harness::binaries::Binaries::redis().unwrap().node;
+    let comparison: Comparison = results(&scratch, &format!("{COMPARE} --node-bin {}", redis.display()));
     let why = comparison.series[0].rounds[0].not_recovered.as_ref().unwrap();
     assert!(why.contains("node-1 ended by itself"), "{why}");
 }

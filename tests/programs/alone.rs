@@ -123,7 +123,7 @@ async fn a_master_that_is_alone_acknowledges_no_write_that_its_file_did_not_take
         let reply = client::ask::<()>(master.addr(), LIMIT, &["SET", "refused", "1"]).await;
         assert!(format!("{reply:?}").contains("UNCOMMITTED"), "{reply:?}");
         let reply = master.ask::<()>(&["GET", "refused"]).await;
-        assert!(format!("{reply:?}").contains("its disk does not take"), "{reply:?}");
+        assert!(format!("{reply:?}").contains("disk does not take"), "{reply:?}");
         if is_killed {
             master.kill().unwrap();
         } else {

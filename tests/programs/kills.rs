@@ -24,7 +24,8 @@ use crate::resync::scratch;
 use crate::sick_disk::shows;
 
 const LIMIT: Duration = Duration::from_secs(60);
-const LINES: &str = "appendonly yes\nio-threads 3\nruntime-dir run\ntarget-sync-replicas 1";
+const LINES: &str =
+    "appendonly yes\nappendfsync everysec\nio-threads 3\nruntime-dir run\ntarget-sync-replicas 1";
 const FOLDER: &str = "appendonlydir";
 
 pub(crate) async fn deployment(replicas: usize, down_after_ms: u64) -> Deployment {
@@ -118,10 +119,7 @@ async fn a_cluster_whose_processes_are_all_killed_returns_by_itself() {
     let mut cluster = Cluster::start(&shape.line(LINES), scratch()).await.unwrap();
     let master = &cluster.nodes[cluster.owner(0).await.unwrap()];
     shows(master, "insync_replicas", "1").await;
-    let offset = offset_of(master).await;
     set(master, "k").await;
-    // A kill while this machine's disk blocks a write would find the mark ahead.
-    synced_beyond(master, offset).await;
     cluster.nodes.iter_mut().for_each(|node| node.kill().unwrap());
     for node in &mut cluster.nodes {
         node.restart().await.unwrap();
@@ -251,37 +249,34 @@ async fn only_a_file_that_reaches_its_mark_passes_for_the_same_copy() {
 }
 
 #[tokio::test]
-async fn a_replica_that_has_acknowledged_more_than_its_disk_took_is_another_copy() {
+async fn a_replica_whose_disk_stalls_leaves_the_set_before_a_write_is_acknowledged() {
     let mut deployment = deployment(1, 60_000).await;
     let [master, replica] = &mut deployment.nodes[..] else { unreachable!() };
     write_and_sync(master, replica).await;
     hang_sync(master, replica).await;
     played_disk::begin(replica, "writes-hang");
     set(master, "unwritten").await;
-    replica.catches_up(master, LIMIT).await.unwrap();
+    assert_eq!(master.info("replication").await.unwrap()["insync_replicas"], "0");
     shows(replica, "sickness", "disk-hangs").await;
-    let repair = |node: &Server| {
-        played_disk::end(node, "writes-hang");
-        played_disk::end(node, "syncs-hang");
-    };
-    assert_ne!(restart(replica, repair).await, Returns::SameCopy);
 }
 
 #[tokio::test]
-async fn kills_of_all_lose_only_what_no_disk_of_the_set_has_taken() {
-    for do_both_stall in [false, true] {
-        let mut deployment = deployment(1, 60_000).await;
+async fn kills_of_all_lose_nothing_although_all_disks_stall() {
+    for policy in ["everysec", "always"] {
+        let mut deployment = deployment_with(1, 60_000, &format!("appendfsync {policy}")).await;
         let [master, replica] = &mut deployment.nodes[..] else { unreachable!() };
         write_and_sync(master, replica).await;
-        let (copy, other) = (copy_of(master).await, copy_of(replica).await);
-        let stalled = if do_both_stall { vec![&*replica, &*master] } else { vec![&*replica] };
-        for node in &stalled {
-            hang_sync(master, node).await;
-        }
-        stalled.iter().for_each(|node| played_disk::begin(node, "writes-hang"));
-        // As in Redis, a stalled disk does not hold the reply up.
-        set(master, "stalled").await;
+        let copies = [copy_of(master).await, copy_of(replica).await];
         deployment.sentinels.iter().for_each(|sentinel| sentinel.freeze().unwrap());
+        if policy == "everysec" {
+            hang_sync(master, replica).await;
+            hang_sync(master, master).await;
+        }
+        for node in [&*master, &*replica] {
+            played_disk::begin(node, "writes-hang");
+        }
+        let reply = client::ask::<()>(master.addr(), Duration::from_secs(1), &["SET", "stalled", "1"]).await;
+        assert!(reply.is_err(), "{policy}: no file has the write");
         for node in [&mut *master, &mut *replica] {
             node.kill().unwrap();
             for fault in ["writes-hang", "syncs-hang"] {
@@ -290,11 +285,7 @@ async fn kills_of_all_lose_only_what_no_disk_of_the_set_has_taken() {
         }
         master.restart().await.unwrap();
         replica.restart().await.unwrap();
-        assert_ne!(copy_of(replica).await, other);
-        // A set that may have lost a write does not hide that: none of its copies is left.
-        assert_eq!(copy_of(master).await != copy, do_both_stall);
-        let has_write = fs::read_to_string(last_increment(master.dir())).unwrap().contains("stalled");
-        assert_eq!(has_write, !do_both_stall);
+        assert_eq!([copy_of(master).await, copy_of(replica).await], copies, "{policy}");
     }
 }
 

@@ -31,15 +31,68 @@ pub(crate) async fn shows(node: &Server, field: &str, wanted: &str) {
 }
 
 #[tokio::test]
-async fn a_node_is_sick_for_as_long_as_its_disk_is_full() {
+async fn a_node_is_sick_for_as_long_as_its_disk_is_full_and_serves_what_the_disk_has() {
+    for policy in ["always", "everysec"] {
+        let scratch = scratch();
+        let node = node(&scratch).await;
+        let () = node.ask(&["CONFIG", "SET", "appendfsync", policy]).await.unwrap();
+        let () = node.ask(&["SET", "safe", "1"]).await.unwrap();
+        played_disk::begin(&node, "full");
+        for (line, error) in [("SET k v", "UNCOMMITTED"), ("SET k w", "MISCONF"), ("GET k", "UNCOMMITTED")] {
+            let reply = node.ask::<()>(&Vec::from_iter(line.split(' '))).await.unwrap_err().to_string();
+            assert!(reply.contains(error), "{policy}, {line}: {reply}");
+        }
+        assert_eq!(node.ask::<u8>(&["GET", "safe"]).await.unwrap(), 1);
+        shows(&node, "sickness", "disk-full").await;
+        logged(&node, "This node cannot do its job: its disk is full").await;
+        played_disk::end(&node, "full");
+        shows(&node, "sickness", "").await;
+        let () = node.ask(&["SET", "k", "w"]).await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn a_job_that_is_popped_on_a_full_disk_reaches_its_worker_when_there_is_room() {
     let scratch = scratch();
     let node = node(&scratch).await;
+    let () = node.ask(&["RPUSH", "jobs", "a"]).await.unwrap();
     played_disk::begin(&node, "full");
-    let () = node.ask(&["SET", "k", "v"]).await.unwrap();
-    shows(&node, "sickness", "disk-full").await;
-    logged(&node, "This node cannot do its job: its disk is full").await;
-    played_disk::end(&node, "full");
-    shows(&node, "sickness", "").await;
+    let repair = async {
+        shows(&node, "sickness", "disk-full").await;
+        played_disk::end(&node, "full");
+    };
+    let pop = client::ask::<String>(node.addr(), LIMIT, &["LPOP", "jobs"]);
+    assert_eq!(tokio::join!(pop, repair).0.unwrap(), "a");
+}
+
+#[tokio::test]
+async fn after_a_failed_sync_a_node_takes_writes_again_without_a_restart() {
+    let scratch = scratch();
+    let node = node(&scratch).await;
+    let tainted = last_increment(node.dir());
+    let () = node.ask(&["CONFIG", "SET", "appendfsync", "always"]).await.unwrap();
+    played_disk::begin(&node, "sync-fails-once");
+    assert!(node.ask::<()>(&["SET", "k", "v"]).await.is_err());
+    wait::until("a write is acknowledged", LIMIT, async || node.ask::<()>(&["SET", "k", "w"]).await)
+        .await
+        .unwrap();
+    assert_ne!(last_increment(node.dir()), tainted);
+}
+
+#[tokio::test]
+async fn a_member_of_a_cluster_starts_on_a_full_disk() {
+    let scratch = scratch();
+    let program = Binaries::locate(None, None).unwrap().node;
+    let spec = ServerSpec::with_file("node", &program, &["appendonly yes", "cluster-enabled yes"]);
+    let mut node = spec.at(played_disk::location(&scratch)).start(&scratch).await.unwrap();
+    let () = node.ask(&["CLUSTER", "ADDSLOTSRANGE", "0", "16383"]).await.unwrap();
+    crate::kills::set(&node, "k").await;
+    played_disk::begin(&node, "full");
+    node.restart().await.unwrap();
+    assert_eq!(
+        wait::until("it serves", LIMIT, async || node.ask::<u8>(&["GET", "k"]).await).await.unwrap(),
+        1
+    );
 }
 
 #[tokio::test]
@@ -93,6 +146,7 @@ async fn a_node_whose_disk_hangs_while_it_starts_does_not_pass_for_one_that_load
 async fn a_node_without_a_set_stops_acknowledging_what_its_disk_does_not_take() {
     let scratch = scratch();
     let node = node(&scratch).await;
+    let () = node.ask(&["CONFIG", "SET", "appendfsync", "everysec"]).await.unwrap();
     let mut others = Vec::new();
     for _ in 0..4 {
         others.push(client::connect(node.addr(), LONG_TIMEOUT).await.unwrap());
@@ -101,18 +155,12 @@ async fn a_node_without_a_set_stops_acknowledging_what_its_disk_does_not_take() 
     let () = node.ask(&["SET", "k", "v"]).await.unwrap();
     shows(&node, "aof_pending_bio_fsync", "1").await;
     played_disk::begin(&node, "writes-hang");
-    let write = async || client::ask::<()>(node.addr(), Duration::from_millis(500), &["SET", "k", "w"]).await;
-    let before = node.log().len();
-    let is_stuck = async || match write().await {
-        Err(_) if node.log()[before..].contains("fsync is taking too long") => Ok(()),
-        other => Err(format!("{other:?}")),
-    };
-    wait::calmly_until("a write waits for the disk", LIMIT, is_stuck).await.unwrap();
     for other in &mut others {
         let set = client::cmd(&["SET", "k", "x"]);
         let reply = tokio::time::timeout(Duration::from_millis(300), set.query_async::<()>(other)).await;
-        assert!(reply.is_err(), "another worker has answered: {reply:?}");
+        assert!(reply.is_err(), "a worker has answered: {reply:?}");
     }
+    assert_eq!(node.ask::<u8>(&["EXISTS", "quiet"]).await.unwrap(), 0);
     logged(&node, "This node cannot do its job: its disk hangs").await;
 }
 

@@ -87,9 +87,13 @@ impl Engine {
         None
     }
 
-    /// Whether this node decides itself when keys expire.
+    /// Whether this node decides itself when keys expire. It deletes none while its file takes no changes, since a read
+    /// that finds its key expired would have to wait for that.
     pub fn may_expire(&self) -> bool {
-        self.is_master() && self.dataset.loading == Loading::No && !self.writes_paused()
+        self.is_master()
+            && self.dataset.loading == Loading::No
+            && !self.writes_paused()
+            && !self.figures.facts.persistence.file.is_failing()
     }
 
     /// Propagates an expiry to replicas and the append-only file, whatever the script that triggered it has chosen for

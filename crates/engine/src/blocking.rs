@@ -313,8 +313,9 @@ impl Engine {
                     reply.error("UNBLOCKED client unblocked via CLIENT UNBLOCK");
                 }
                 Unblock::Timeout => {
-                    // A null reply also reveals something about the keys, so it too waits for the in-sync set.
-                    self.running.saw_keys |= self.replication.feed.insync.replies_wait();
+                    // A null reply also reveals something about the keys, so it too waits for their changes.
+                    self.running.awaits.set |= self.replication.feed.insync.replies_wait();
+                    self.running.awaits.file |= self.replies_await_file();
                     self.changes.see_all();
                     reply.null_array();
                 }

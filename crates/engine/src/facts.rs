@@ -261,7 +261,7 @@ pub struct FileFigures {
     pub base_size: AtomicU64,
     /// Bytes of the stream that are not written yet.
     pub pending: AtomicU64,
-    /// The number of times that a write gave up waiting for the disk to finish the previous write.
+    /// The number of syncs that took two seconds or more while writes went on.
     pub delayed: AtomicU64,
     /// The append-only file is being synced to disk.
     pub syncing: AtomicBool,
@@ -313,10 +313,19 @@ impl AppendOnly {
             let why = why.split(" (os error").next().unwrap_or_default();
             format!("MISCONF Errors writing to the AOF file: {why}")
         }
-        if self.mode == FileMode::Off {
-            return None;
-        }
-        Some(self.figures.error.load(Ordering::Relaxed)).filter(|error| *error != 0).map(text)
+        self.error().map(text)
+    }
+
+    /// Whether the file takes no changes.
+    #[inline]
+    pub fn is_failing(&self) -> bool {
+        self.error().is_some()
+    }
+
+    #[inline]
+    fn error(&self) -> Option<i32> {
+        let error = self.figures.error.load(Ordering::Relaxed);
+        (self.mode != FileMode::Off && error != 0).then_some(error)
     }
 }
 

@@ -122,6 +122,7 @@ impl Engine {
         if self.replication.feed.insync.guards_keys() {
             self.insync_gate(session, command)?;
         }
+        self.running.awaits.file |= self.replies_await_file() && is_about_keys(session, command);
         Ok(())
     }
 

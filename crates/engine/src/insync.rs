@@ -7,7 +7,6 @@ use redoubt_wire::log::Level;
 
 use super::Engine;
 use super::commands::Command;
-use super::commands::spec::Flags;
 use super::error::{self, CommandError, Handled};
 use super::facts::ShutdownPhase;
 use super::request::Output;
@@ -28,23 +27,10 @@ pub(super) fn refused(refusal: Refusal) -> CommandError {
 /// Whether the reply may reveal anything about keys. PING, INFO and PUBLISH do not, so a Sentinel never waits for a
 /// replica.
 pub(super) fn is_about_keys(session: &Session, command: &Command) -> bool {
-    let is = |command: &Command| {
-        command.has(Flags::WRITE)
-            || command.has(Flags::READONLY)
-            || command.runs_script()
-            || matches!(
-                &*command.full_name,
-                "function|list"
-                    | "function|dump"
-                    | "script|load"
-                    | "script|flush"
-                    | "cluster|getkeysinslot"
-                    | "cluster|countkeysinslot"
-            )
-    };
-    is(command)
+    command.is_about_keys
         || (command.spec.name == "exec"
-            && (!session.tx.watched.is_empty() || session.tx.queue.iter().any(|queued| is(queued.command))))
+            && (!session.tx.watched.is_empty()
+                || session.tx.queue.iter().any(|queued| queued.command.is_about_keys)))
 }
 
 impl Engine {
@@ -76,7 +62,7 @@ impl Engine {
         if is_about_keys(session, command) && !self.is_new_to_cluster() {
             let insync = &self.replication.feed.insync;
             insync.may_serve().map_err(refused)?;
-            self.running.saw_keys |= insync.replies_wait();
+            self.running.awaits.set |= insync.replies_wait();
         }
         Ok(())
     }

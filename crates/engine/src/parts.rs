@@ -267,8 +267,8 @@ pub struct Running {
     pub(crate) commits: usize,
     /// The number of effects so far, for the check that a command makes both commits and effects, or neither.
     pub(crate) effects_seen: usize,
-    /// Commands have run whose replies must wait for the in-sync set.
-    pub saw_keys: bool,
+    /// The copies that the replies of this batch must wait for, since its commands were about keys.
+    pub awaits: crate::changes::Awaits,
 }
 
 impl Running {

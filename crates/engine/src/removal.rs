@@ -50,7 +50,7 @@ impl Removes {
 }
 
 impl Session {
-    /// The offset after the client's last command, once, if that command has removed data under an in-sync set.
+    /// The offset after the client's last command, once, if that command has removed data while replies wait for changes.
     #[inline]
     pub fn take_removal(&mut self) -> Option<u64> {
         std::mem::take(&mut self.has_removed).then_some(self.write_offset)

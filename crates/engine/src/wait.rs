@@ -72,10 +72,6 @@ impl Engine {
     /// Whether the append-only file has everything up to a replication offset on disk.
     pub(super) fn has_on_disk(&self, offset: u64) -> bool {
         let file = &self.figures.facts.persistence.file;
-        let feed = &self.replication.feed;
-        // On a master, stream position and replication offset grow alike. Writes from before the stream began are in
-        // the file's base.
-        let position = feed.stream().end() as i64 + offset as i64 - feed.lineage().offset() as i64;
-        file.mode == FileMode::On && file.figures.synced.load(Ordering::Acquire) as i64 >= position
+        file.mode == FileMode::On && file.figures.synced.load(Ordering::Acquire) >= self.position_of(offset)
     }
 }

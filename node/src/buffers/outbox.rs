@@ -46,17 +46,15 @@ struct State {
     /// The hold of that reply, if it carries removed data, and the number of queued bytes up to its end. It stays until
     /// the connection has barred the reply.
     removal: Option<(Hold, usize)>,
-    /// The in-sync hold that the newest bytes about keys wait for. It is set before they are appended. Once the
+    /// The hold that the newest bytes about keys wait for. It is set before they are appended. Once the
     /// connection has made a barrier of it, all later bytes stand behind that.
     hold: Option<Hold>,
-    /// The stream position that the append-only file has to reach before the newest bytes may be sent.
-    on_disk_at: u64,
     close: Option<Close>,
     waker: Option<Waker>,
 }
 
-/// The outbox's `hold` and `on_disk_at` as they were when some bytes were appended.
-type Awaited = (Option<Hold>, u64);
+/// The outbox's `hold` as it was when some bytes were appended.
+type Awaited = Option<Hold>;
 
 /// Whether a client's pending output is within its limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -137,7 +135,7 @@ impl Outbox {
     pub fn push_shared(&self, mail: &SharedMail, limit: &OutputLimit, now_ms: i64) -> Pushed {
         self.push_with(mail.len(), limit, now_ms, |state| {
             state.shared_bytes += state.bytes.len() + mail.len();
-            let awaited = (state.hold.clone(), state.on_disk_at);
+            let awaited = state.hold.clone();
             if !state.bytes.is_empty() {
                 state
                     .shared
@@ -174,36 +172,28 @@ impl Outbox {
         pushed
     }
 
-    /// Makes the bytes that are appended next wait for the in-sync set, since they reveal keys.
+    /// Makes the bytes that are appended next wait for `hold`, since they reveal keys.
     pub fn hold_next(&self, hold: &Hold) {
         let mut state = self.state.lock();
-        if state.hold.as_ref().and_then(Hold::outcome) != Some(false) {
-            state.hold = Some(hold.clone());
-        }
-    }
-
-    /// Makes the bytes that are appended next wait until the append-only file has reached `place`.
-    pub fn hold_until(&self, place: u64) {
-        self.state.lock().on_disk_at = place;
+        state.hold = match state.hold.take() {
+            Some(earlier) if earlier.has_lost_set() => Some(earlier),
+            Some(earlier) if earlier.outcome() != Some(true) => Some(hold.behind(&earlier)),
+            _ => Some(hold.clone()),
+        };
     }
 
     /// Holds back the bytes that were just taken, from position `from` on and with `count` replies among them, until
-    /// the changes that they report are safe. The append-only file has reached `on_disk`.
-    pub fn bar(&self, replies: &mut Replies, from: usize, count: usize, on_disk: u64) {
+    /// the changes that they report are safe.
+    pub fn bar(&self, replies: &mut Replies, from: usize, count: usize) {
         let mut state = self.state.lock();
         state.hold.take_if(|hold| hold.outcome() == Some(true));
-        let (hold, on_disk_at) = state.taken.take().unwrap_or_else(|| (state.hold.take(), state.on_disk_at));
-        let removal = if count > 0 { state.removal.take() } else { None };
-        let (hold, after_removal) = match removal {
-            Some((removal, bytes)) => (Some(removal), Some((from + bytes, hold))),
-            None => (hold, None),
-        };
-        replies.hold_until_kept(from, hold, count);
-        if on_disk_at > on_disk {
-            replies.hold_until(from, on_disk_at);
-        }
-        if let Some((end, hold)) = after_removal {
-            replies.hold_until_kept(end, hold, 0);
+        let hold = state.taken.take().unwrap_or_else(|| state.hold.take());
+        match state.removal.take_if(|_| count > 0) {
+            Some((removal, bytes)) => {
+                replies.bar(from, Some(removal), count);
+                replies.bar(from + bytes, hold, 0);
+            }
+            None => replies.bar(from, hold, count),
         }
     }
 
@@ -486,16 +476,21 @@ mod tests {
     #[test]
     fn shared_messages_wait_for_their_own_changes_and_not_for_later_ones() {
         let (outbox, mut replies) = (Outbox::default(), Replies::default());
+        let mark = std::sync::Arc::<crate::buffers::hold::FileMark>::default();
         for place in [7, 9] {
-            outbox.hold_until(place);
+            outbox.hold_next(&mark.hold(place, None));
             outbox.push_shared(&SharedMail::new([0; WRITE_BYTES].into()), &OutputLimit::default(), 0);
         }
         for place in [7, 9] {
             assert!(
                 outbox.poll(&mut Context::from_waker(Waker::noop()), replies.pushes().unwrap()).is_ready()
             );
-            outbox.bar(&mut replies, 0, 0, 0);
-            assert_eq!((replies.barrier(), replies.behind_barrier()), (Some(place), WRITE_BYTES));
+            outbox.bar(&mut replies, 0, 0);
+            for (reached, held) in [(place - 1, WRITE_BYTES), (place, 0)] {
+                mark.raise(reached);
+                replies.lift();
+                assert_eq!(replies.behind_barrier(), held);
+            }
             replies.discard();
         }
     }

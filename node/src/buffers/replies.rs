@@ -18,21 +18,21 @@
 //!
 //! # Barriers
 //!
-//! A *barrier* holds back complete replies until the changes that they report are on disk. It is a position in the
-//! stream of changes that the append-only file has to reach first. Unlike with a hole, the client's next commands run
-//! meanwhile, so that one fsync serves all replies that wait for it:
+//! A *barrier* holds back complete replies until the append-only file and the in-sync set have the changes that they
+//! report (`hold.rs`). Unlike with a hole, the client's next commands run meanwhile, so that one sync or one acknowledgement
+//! serves all replies that wait for it:
 //!
 //! ```text
-//! hold_until(0, 70)     | +OK              the file is to reach 70 first: nothing is sendable
-//! hold_until(5, 90)     | +OK | :2         the next batch has run; its reply waits for 90
-//! lift(80)              +OK | :2           "+OK" is sendable
-//! lift(90)              +OK :2             all is
+//! bar(0, hold for 70)   | +OK              nothing is sendable
+//! bar(5, hold for 90)   | +OK | :2         the next batch has run
+//! lift(), at 80         +OK | :2           "+OK" is sendable
+//! lift(), at 90         +OK :2             all is
 //! ```
 //!
-//! A barrier may also wait for the in-sync set (`replication/insync/`), and that wait can fail. Each reply behind the
-//! barrier then becomes the error UNCOMMITTED, messages are dropped, and the connection ends: its client has to ask
-//! again who the master is. After a handover the connection just ends. So it does for a library that recovers only from
-//! that (`crates/engine/src/dismissal.rs`): a closed connection, too, leaves the outcome unknown.
+//! That wait can fail. Each reply behind the barrier then becomes the error UNCOMMITTED, messages are dropped, and the
+//! connection ends: its client has to ask again who the master is. After a handover the connection just ends. So it does for
+//! a library that recovers only from that (`crates/engine/src/dismissal.rs`): a closed connection, too, leaves the outcome
+//! unknown.
 //!
 //! A reply that carries removed data does not fail then. It waits until its fate is known, and the replies before it wait
 //! with it (`removed.rs`).
@@ -47,6 +47,7 @@ use super::traffic::Traffic;
 use super::workspace::KEEP_BYTES;
 
 const UNCOMMITTED: &str = "UNCOMMITTED The command was executed, but the in-sync set has not confirmed it: it may be kept or lost. Connect to the master again, and check.";
+const UNWRITTEN: &str = "UNCOMMITTED The command was executed, but this node's disk does not take what it has changed or read: that may be kept or lost. Connect to the master again, and check.";
 
 /// The output of one connection.
 #[derive(Debug)]
@@ -60,14 +61,14 @@ pub struct Replies {
     barriers: VecDeque<Barrier>,
     /// The position up to which unsent bytes are not charged, because barriers have released as many at once.
     lifted: usize,
-    /// Set when the in-sync set has failed to confirm a reply: this many bytes are still to be sent, and nothing after
+    /// Set when a hold has failed: this many bytes are still to be sent, and nothing after
     /// them.
     last_bytes: Option<usize>,
     /// A reply with removed data was added since the output was last empty.
     owes_removal: bool,
     /// The buffer's capacity after the last write to the socket.
     last_capacity: usize,
-    /// Replies that the in-sync set has not confirmed are left out, instead of becoming errors.
+    /// Replies whose hold has failed are left out, instead of becoming errors.
     pub fails_silently: bool,
 }
 
@@ -76,25 +77,9 @@ pub struct Replies {
 struct Barrier {
     /// The offset in the buffer at which the held replies begin.
     from: usize,
-    until: Until,
-}
-
-#[derive(Debug)]
-enum Until {
-    /// Wait until the append-only file has reached this position in the stream.
-    OnDisk(u64),
-    /// Wait until the in-sync set has the changes that the given number of replies report.
-    Kept(Hold, usize),
-}
-
-impl Barrier {
-    fn count(&mut self) -> Option<&mut usize> {
-        if let Until::Kept(_, count) = &mut self.until { Some(count) } else { None }
-    }
-
-    fn hold(&self) -> Option<&Hold> {
-        if let Until::Kept(hold, _) = &self.until { Some(hold) } else { None }
-    }
+    hold: Hold,
+    /// The number of replies from there to the next barrier.
+    count: usize,
 }
 
 /// The output that follows a hole.
@@ -247,25 +232,16 @@ impl Replies {
         is_whole.then_some(&mut self.reply.buf)
     }
 
-    /// Holds back all output from position `from` on, including later output, until the append-only file has reached
-    /// `place`.
-    pub fn hold_until(&mut self, from: usize, place: u64) {
-        debug_assert!(self.sent <= from, "what was sent cannot be held back");
-        if !matches!(self.barriers.back(), Some(Barrier { until: Until::OnDisk(last), .. }) if *last >= place)
-        {
-            self.barriers.push_back(Barrier { from, until: Until::OnDisk(place) });
-        }
-    }
-
-    /// Records `count` replies, and perhaps messages, from position `from` on. They wait for the in-sync set if there
-    /// is a `hold`.
+    /// Records `count` replies, and perhaps messages, from position `from` on. With a `hold` they wait for it, and so does
+    /// all later output.
     #[inline]
-    pub fn hold_until_kept(&mut self, from: usize, hold: Option<Hold>, count: usize) {
+    pub fn bar(&mut self, from: usize, hold: Option<Hold>, count: usize) {
         if let Some(hold) = hold {
+            debug_assert!(self.sent <= from, "what was sent cannot be held back");
             self.owes_removal |= hold.is_for_removal();
-            self.barriers.push_back(Barrier { from, until: Until::Kept(hold, count) });
-        } else if let Some(earlier) = self.barriers.iter_mut().rev().take(2).find_map(Barrier::count) {
-            *earlier += count;
+            self.barriers.push_back(Barrier { from, hold, count });
+        } else if let Some(earlier) = self.barriers.back_mut() {
+            earlier.count += count;
         }
     }
 
@@ -275,33 +251,21 @@ impl Replies {
         !self.barriers.is_empty()
     }
 
-    /// The stream position that the append-only file has to reach before more may be sent, if the first barrier waits
-    /// for that.
-    #[inline]
-    pub fn barrier(&self) -> Option<u64> {
-        if let Until::OnDisk(place) = self.barriers.front()?.until { Some(place) } else { None }
-    }
-
-    /// The in-sync hold that the first barrier waits for, if any.
+    /// The hold that the first barrier waits for.
     pub fn hold(&mut self) -> Option<&mut Hold> {
-        if let Until::Kept(hold, _) = &mut self.barriers.front_mut()?.until { Some(hold) } else { None }
+        self.barriers.front_mut().map(|barrier| &mut barrier.hold)
     }
 
-    /// Whether the newest reply that waits for the in-sync set has outlived its term. No further command may run then: its
-    /// reply would fail with that one, although it belongs to a later term.
+    /// Whether the newest reply that waits has failed, or waits for its fate. No further command may run then: its reply
+    /// would fail with that one, although it may belong to a later term.
     #[inline]
     pub fn is_in_doubt(&self) -> bool {
-        self.barriers.iter().rev().find_map(Barrier::hold).is_some_and(Hold::has_outlived_term)
+        self.barriers.back().is_some_and(|barrier| barrier.hold.is_in_doubt())
     }
 
     /// Whether the unsent output may carry removed data.
     pub fn owes_removal(&self) -> bool {
         self.owes_removal
-    }
-
-    /// Makes the replies wait only for the in-sync set, and no longer for this node's disk.
-    pub fn ignore_disk(&mut self) {
-        self.barriers.retain(|barrier| barrier.hold().is_some());
     }
 
     /// Whether the connection has to end when nothing is sendable any more.
@@ -310,16 +274,12 @@ impl Replies {
         self.last_bytes.is_some()
     }
 
-    /// Lifts the barriers whose wait is over. The append-only file has reached `place`.
-    pub fn lift(&mut self, place: u64) {
+    /// Lifts the barriers whose wait is over.
+    pub fn lift(&mut self) {
         let Some(start) = self.barriers.front().map(|barrier| barrier.from) else { return };
         while let Some(first) = self.barriers.front() {
-            let outcome = match &first.until {
-                Until::OnDisk(awaited) => (*awaited <= place).then_some(true),
-                Until::Kept(hold, _) => hold.outcome(),
-            };
             let from = first.from;
-            match outcome {
+            match first.hold.outcome() {
                 None => return,
                 Some(true) => drop(self.barriers.pop_front()),
                 Some(false) if self.prolong() => continue,
@@ -331,12 +291,11 @@ impl Replies {
         }
     }
 
-    /// Makes the replies that carry removed data wait beyond the end of their term, and each earlier reply with the next of
+    /// Makes the replies that carry removed data wait for their fate, and each earlier reply with the next of
     /// them. Returns whether there were any.
     fn prolong(&mut self) -> bool {
         let mut next: Option<Hold> = None;
-        for barrier in self.barriers.iter_mut().rev() {
-            let Until::Kept(hold, _) = &mut barrier.until else { continue };
+        for Barrier { hold, .. } in self.barriers.iter_mut().rev() {
             next = hold.prolonged().or(next);
             if let Some(next) = next.as_ref().filter(|next| next.shares_term_with(hold)) {
                 *hold = next.clone();
@@ -347,12 +306,13 @@ impl Replies {
 
     /// Replaces the replies from position `from` on by errors.
     fn fail(&mut self, from: usize) {
-        let count: usize = self.barriers.iter_mut().filter_map(Barrier::count).map(|count| *count).sum();
+        let count: usize = self.barriers.iter().map(|barrier| barrier.count).sum();
+        let error = if self.hold().is_some_and(|hold| hold.has_lost_set()) { UNCOMMITTED } else { UNWRITTEN };
         let is_handed_over = self.hold().is_some_and(|hold| hold.is_handed_over());
         self.barriers.clear();
         self.reply.buf.truncate(from);
         if !is_handed_over && !self.fails_silently {
-            (0..count).for_each(|_| self.reply.error(UNCOMMITTED));
+            (0..count).for_each(|_| self.reply.error(error));
         }
         self.last_bytes.get_or_insert(self.reply.buf.len() - self.sent);
     }
@@ -414,7 +374,10 @@ impl Replies {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
     use super::*;
+    use crate::buffers::hold::{FileMark, Term};
 
     #[test]
     fn a_buffer_is_counted_when_it_grows_and_when_it_is_freed() {
@@ -460,26 +423,28 @@ mod tests {
 
     #[test]
     fn a_barrier_holds_what_stands_behind_it_until_its_place_is_reached() {
-        let mut replies = Replies::default();
+        let (mut replies, mark) = (Replies::default(), Arc::<FileMark>::default());
         let batch = |replies: &mut Replies, text: &[u8], place| {
             let from = replies.position();
             replies.writer().buf.extend_from_slice(text);
-            replies.hold_until(from, place);
+            replies.bar(from, Some(mark.hold(place, None)), 1);
         };
         replies.writer().buf.extend_from_slice(b"read ");
         batch(&mut replies, b"one ", 70);
         batch(&mut replies, b"two ", 70);
         batch(&mut replies, b"three ", 90);
-        assert_eq!((replies.sendable(), replies.barrier()), (&b"read "[..], Some(70)));
+        assert_eq!(replies.sendable(), b"read ");
         assert_eq!((replies.behind_barrier(), replies.charged()), (14, 5));
         replies.advance(5);
         assert_eq!((replies.sendable(), replies.waiting()), (&b""[..], 14));
-        replies.lift(80);
+        mark.raise(80);
+        replies.lift();
         assert_eq!((replies.sendable(), replies.charged()), (&b"one two "[..], 0));
         replies.advance(8);
         replies.pushes().expect("all replies are whole").extend_from_slice(b">push ");
         assert_eq!(replies.sendable(), b"", "a push stays behind the replies that were there before");
-        replies.lift(90);
+        mark.raise(90);
+        replies.lift();
         assert_eq!(replies.sendable(), b"three >push ");
         replies.advance(12);
         assert!(replies.is_empty());
@@ -489,11 +454,11 @@ mod tests {
     fn a_reply_that_is_not_confirmed_becomes_an_error_or_the_end_of_the_connection() {
         for (fails_silently, last) in [(false, format!("-{UNCOMMITTED}\r\n")), (true, String::new())] {
             let mut replies = Replies { fails_silently, ..Replies::default() };
-            let term = std::sync::Arc::new(crate::buffers::hold::Term::default());
+            let term = Arc::new(Term::default());
             replies.fill(b"earlier +OK");
-            replies.hold_until_kept(8, Some(term.hold(70)), 1);
+            replies.bar(8, Some(term.hold(70)), 1);
             term.prompt.end();
-            replies.lift(0);
+            replies.lift();
             assert_eq!(replies.sendable(), format!("earlier {last}").as_bytes());
             assert!(replies.has_failed());
         }
@@ -501,15 +466,16 @@ mod tests {
 
     #[test]
     fn a_hole_behind_a_barrier_is_filled_behind_it() {
-        let mut replies = Replies::default();
-        replies.hold_until(0, 7);
+        let (mut replies, mark) = (Replies::default(), Arc::<FileMark>::default());
+        replies.bar(0, Some(mark.hold(7, None)), 1);
         assert!(!replies.is_empty(), "what is to come waits as well");
         replies.writer().buf.extend_from_slice(b"one three");
         replies.hold_back(4, false);
         replies.fill(b"two ");
         replies.release();
         assert_eq!((replies.sendable(), replies.behind_barrier()), (&b""[..], 13));
-        replies.lift(7);
+        mark.raise(7);
+        replies.lift();
         assert_eq!(replies.sendable(), b"one two three");
     }
 
@@ -528,12 +494,13 @@ mod tests {
 
     #[test]
     fn a_client_that_never_reads_is_charged_although_every_reply_passes_a_barrier() {
-        let mut replies = Replies::default();
+        let (mut replies, mark) = (Replies::default(), Arc::<FileMark>::default());
         for place in 1..=5 {
             let from = replies.position();
             replies.fill(&[0; 100]);
-            replies.hold_until(from, place);
-            replies.lift(place);
+            replies.bar(from, Some(mark.hold(place, None)), 1);
+            mark.raise(place);
+            replies.lift();
         }
         assert_eq!(replies.charged(), 400);
     }

@@ -1,7 +1,7 @@
 //! A mark that only rises, and the waiters for it to reach their positions.
 //!
-//! The append-only file moves one to the stream position up to which it is on disk; a connection whose replies must not
-//! be sent before their writes are safe waits for it. Waiters are kept in the order of their positions, so that moving
+//! The append-only file and the in-sync set each move one through the stream; a connection whose replies must not
+//! be sent before their writes are safe waits for it (`hold.rs`). Waiters are kept in the order of their positions, so that moving
 //! the mark wakes those whose position it has reached and nobody else.
 
 use std::collections::BTreeMap;
@@ -35,16 +35,8 @@ struct Waiters {
     worker: Option<Handle>,
 }
 
-/// An entry in the list of waiters, for as long as this value lives.
-#[derive(Debug)]
-pub struct Waiting<'a> {
-    mark: &'a Watermark,
-    place: u64,
-    ticket: Ticket,
-}
-
-/// A waiter's handle to its entry in the list, for one that may not borrow the mark. When it stops waiting, it passes
-/// this to [`Watermark::leave`].
+/// A waiter's handle to its entry in the list. When it stops waiting, it passes this to
+/// [`Watermark::leave`].
 #[derive(Debug, Default)]
 pub struct Ticket(Option<(u64, u64)>);
 
@@ -94,9 +86,10 @@ impl Watermark {
         !self.waiters.lock().wakers.is_empty()
     }
 
-    /// A waiter for the mark to reach `place`.
-    pub fn wait_for(&self, place: u64) -> Waiting<'_> {
-        Waiting { mark: self, place, ticket: Ticket::default() }
+    /// Wakes all waiters, although the mark stays.
+    pub fn wake_all(&self) {
+        let woken = std::mem::take(&mut self.waiters.lock().wakers);
+        woken.into_values().for_each(Waker::wake);
     }
 
     /// Ready when the mark has reached `place`; else `cx` is woken then. `ticket` remembers the waiter from one call to the next.
@@ -135,19 +128,6 @@ impl Watermark {
     }
 }
 
-impl Waiting<'_> {
-    /// Ready when the mark has reached the awaited position; else `cx` is woken then.
-    pub fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        self.mark.poll(self.place, &mut self.ticket, cx)
-    }
-}
-
-impl Drop for Waiting<'_> {
-    fn drop(&mut self) {
-        self.mark.leave(&mut self.ticket);
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use std::future::poll_fn;
@@ -161,8 +141,8 @@ mod tests {
         let waits = |place| {
             let mark = mark.clone();
             tokio::spawn(async move {
-                let mut waiting = mark.wait_for(place);
-                poll_fn(|cx| waiting.poll(cx)).await;
+                let mut ticket = Ticket::default();
+                poll_fn(|cx| mark.poll(place, &mut ticket, cx)).await;
             })
         };
         let (five, nine) = (waits(5), waits(9));
@@ -180,9 +160,9 @@ mod tests {
     #[test]
     fn who_waits_no_longer_leaves_nothing_behind() {
         let mark = Watermark::default();
-        let mut waiting = mark.wait_for(1);
-        assert!(waiting.poll(&mut Context::from_waker(Waker::noop())).is_pending());
-        drop(waiting);
+        let mut ticket = Ticket::default();
+        assert!(mark.poll(1, &mut ticket, &mut Context::from_waker(Waker::noop())).is_pending());
+        mark.leave(&mut ticket);
         assert!(mark.waiters.lock().wakers.is_empty());
     }
 

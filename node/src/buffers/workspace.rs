@@ -13,7 +13,6 @@ use tokio::time::Sleep;
 
 use super::input::Input;
 use super::replies::Replies;
-use super::watermark::Ticket;
 
 /// The minimum buffer space that a read offers.
 pub const READ_BYTES: usize = 16 * 1024;
@@ -52,8 +51,6 @@ pub struct Workspace {
     pub pipeline: Pipeline,
     /// The output that is to be sent.
     pub replies: Replies,
-    /// The connection's entry among the waiters for the disk, while its replies wait.
-    pub disk: Ticket,
     /// The timer for the next check whether the client still uses its room for input.
     pub rest: Option<Pin<Box<Sleep>>>,
     /// The workspace's share of [`spare_bytes`].

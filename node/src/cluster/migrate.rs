@@ -50,7 +50,7 @@ pub(crate) async fn migrate(
 ) {
     let sent = parcel.clone();
     let receipt = blocking(move || courier.carry(&sent)).await;
-    let delivered = loop {
+    loop {
         {
             let mut core = shared.lock();
             core.engine.running.now_ms = clock::unix_ms();
@@ -62,16 +62,13 @@ pub(crate) async fn migrate(
                 for object in Arc::into_inner(parcel).into_iter().flat_map(|parcel| parcel.objects) {
                     core.engine.free_object(object);
                 }
-                break shared.deliver(&mut core);
+                let _ = shared.deliver(&mut core);
+                break;
             }
         }
         pause_over(shared, client).await;
-    };
-    shared.flush_replicas();
-    if let Some(place) = delivered.on_disk_at {
-        let mut waiting = shared.on_disk.wait_for(place);
-        std::future::poll_fn(|cx| waiting.poll(cx)).await;
     }
+    shared.flush_replicas();
 }
 
 impl Courier for Connections {

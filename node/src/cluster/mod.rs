@@ -46,7 +46,7 @@ pub struct Opened {
 }
 
 /// Reads `nodes.conf` and writes it back, and listens on the bus's port. If the file says that the node is a replica, `config`
-/// says so too afterwards.
+/// says so too afterwards. Only a new node needs a disk that takes writes.
 pub async fn open(
     config: &mut Config,
     certificates: &Certificates,
@@ -58,6 +58,7 @@ pub async fn open(
     let records = file.read_records(history)?;
     let conf = file.read_nodes(config.tls_cluster, has_data(config), history)?;
     config.replicaof = conf.as_ref().and_then(|conf| master_in(conf, config.tls_replication));
+    let is_member = conf.is_some();
     let (go, begins) = mpsc::channel();
     let (made, runtime) = tokio::sync::oneshot::channel();
     spawn("cluster-bus", move || match event_loop() {
@@ -87,11 +88,14 @@ pub async fn open(
             }
         }
     })?;
-    let saved = opened.bus.saved().await;
-    saved.map_err(|error| {
-        format!("Fatal: can't update cluster config file: {error}. Check that its folder is writable, and that its disk has room.")
-    })?;
-    Ok(opened)
+    match opened.bus.saved().await {
+        Ok(()) => Ok(opened),
+        // A member has its id on disk already. The bus tries again, and meanwhile sends no vote or claim that the file lacks.
+        Err(_) if is_member => Ok(opened),
+        Err(error) => Err(format!(
+            "Fatal: can't update cluster config file: {error}. Check that its folder is writable, and that its disk has room."
+        )),
+    }
 }
 
 impl Opened {

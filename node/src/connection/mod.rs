@@ -4,7 +4,7 @@
 //! bounded in commands, so that no pipeline holds the others up. When a command leaves a hole in its replies, nothing
 //! after the hole is sent and nothing more is executed until the hole's task is done.
 //!
-//! Replies that have to wait for the disk (`appendfsync always`) or for the in-sync set block nobody: the connection
+//! Replies that have to wait for the append-only file or for the in-sync set block nobody: the connection
 //! continues with the client's next commands, until `HELD_BYTES` of replies wait.
 //!
 //! A client's commands are carried out even if it does not stay to read the answers: the end of its input comes after
@@ -136,9 +136,6 @@ pub struct Connection<S> {
 
 impl<S> Drop for Connection<S> {
     fn drop(&mut self) {
-        if let Some(work) = &mut self.work {
-            self.client.shared.on_disk.leave(&mut work.disk);
-        }
         self.traffic.count(&mut self.client.shared.visit().engine.figures.stats);
     }
 }
@@ -322,20 +319,20 @@ impl<S: Socket> Connection<S> {
         };
         match mail {
             Poll::Ready(Mail::Bytes) => {
-                self.outbox.bar(&mut work.replies, end, 0, self.client.shared.on_disk.reached());
+                self.outbox.bar(&mut work.replies, end, 0);
                 if self.replica.is_some() {
                     self.replica_was_answered();
                     return Poll::Ready(Event::Close(Close::Now));
                 }
-                // A message may report a change, which a killed node must not lose while it stays the same copy.
-                if self.client.shared.aof.owes_flush() {
+                // The sender of a message may have left the write of its change to others.
+                if work.replies.is_barred() {
                     self.client.shared.aof.flush();
                 }
                 return self.poll_messages(cx);
             }
             Poll::Ready(Mail::Answer) => {
                 self.may_be_owed = true;
-                self.outbox.bar(&mut work.replies, end, 1, self.client.shared.on_disk.reached());
+                self.outbox.bar(&mut work.replies, end, 1);
                 // Like any other reply, a blocked command's reply is sent only after the replicas have been sent the
                 // changes that it reports.
                 self.client.shared.flush_replicas();

@@ -1,4 +1,5 @@
-//! Replies that carry removed data (`crates/engine/src/removal.rs`): they outlast the master's term, and the order to close.
+//! Replies that carry removed data (`crates/engine/src/removal.rs`): they outlast the master's term, a fault of its disk, and
+//! the order to close.
 //!
 //! ```text
 //! worker     BRPOP jobs 1            the job leaves the list, and the reply waits for the in-sync set
@@ -41,16 +42,11 @@ pub(super) fn bar_batch(
     answered: usize,
     removals: &[Removal],
     hold: Option<Hold>,
-    mut on_disk_at: Option<u64>,
 ) {
     let (mut from, mut barred) = (first, 0);
     let mut bar = |hold, from, count| {
         if count > 0 {
-            replies.hold_until_kept(from, hold, count);
-        }
-        // Barriers stand in the order of their positions, so that of the disk comes with the first.
-        if let Some(place) = on_disk_at.take() {
-            replies.hold_until(from, place);
+            replies.bar(from, hold, count);
         }
     };
     for removal in removals {
@@ -77,21 +73,13 @@ impl<S: Socket> Connection<S> {
         if !self.owes_removal() && !self.outbox.has_removal() {
             return false;
         }
-        let is_demoted = {
-            let engine = &mut self.client.shared.visit().engine;
-            // A further job would leave its list for a client that may be gone.
-            engine.abandon_wait(self.client.id);
-            !engine.is_master()
-        };
+        // A further job would leave its list for a client that may be gone.
+        self.client.shared.visit().engine.abandon_wait(self.client.id);
         let replies = &mut self.work.get_or_insert_with(Workspace::take).replies;
         let from = replies.position();
         if self.outbox.has_removal() && replies.pushes().is_some_and(|into| self.outbox.take(into)) {
-            self.outbox.bar(replies, from, 1, self.client.shared.on_disk.reached());
+            self.outbox.bar(replies, from, 1);
             self.client.shared.flush_replicas();
-        }
-        if is_demoted {
-            // This node may have been replaced because its disk hangs, and its file no longer decides what is kept.
-            replies.ignore_disk();
         }
         let is_decided = poll_fn(|cx| {
             self.poll_barriers(cx);

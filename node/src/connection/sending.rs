@@ -22,21 +22,13 @@ impl<S: Socket> Connection<S> {
     /// Releases the replies whose writes are safe, and asks to be woken for the next.
     pub(super) fn poll_barriers(&mut self, cx: &mut Context<'_>) {
         let Some(work) = &mut self.work else { return };
-        let on_disk = &self.client.shared.on_disk;
-        loop {
-            let is_over = match work.replies.barrier() {
-                Some(place) => on_disk.poll(place, &mut work.disk, cx).is_ready(),
-                None => work.replies.hold().is_some_and(|hold| hold.poll(cx).is_ready()),
-            };
-            if !is_over {
-                return;
-            }
+        while work.replies.hold().is_some_and(|hold| hold.poll(cx).is_ready()) {
             work.replies.fails_silently = self.quits_on_errors;
-            work.replies.lift(on_disk.reached());
+            work.replies.lift();
         }
     }
 
-    /// Whether the in-sync set has failed to confirm a reply.
+    /// Whether the hold of a reply has failed.
     pub(super) fn has_failed(&self) -> bool {
         self.work.as_ref().is_some_and(|work| work.replies.has_failed())
     }
@@ -47,7 +39,8 @@ impl<S: Socket> Connection<S> {
         if let Some(work) = self.work.as_mut().filter(|_| !self.closing) {
             let end = work.replies.position();
             if work.replies.pushes().is_some_and(|into| self.outbox.take(into)) {
-                self.outbox.bar(&mut work.replies, end, 0, self.client.shared.on_disk.reached());
+                self.outbox.bar(&mut work.replies, end, 0);
+                self.client.shared.aof.flush();
             }
         }
         self.closing = true;
@@ -139,7 +132,7 @@ impl<S: Socket> Connection<S> {
         self.has_gathered = false;
         if replies.is_barred() {
             replies.fails_silently = self.quits_on_errors;
-            replies.lift(self.client.shared.on_disk.reached());
+            replies.lift();
         }
         let (mut result, before) = (Poll::Ready(()), replies.waiting());
         while !replies.sendable().is_empty() {

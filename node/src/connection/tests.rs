@@ -382,7 +382,7 @@ async fn a_client_that_leaves_while_it_is_owed_a_job_is_given_no_further_one() {
     let (mut connection, id, mut client) = stage.connect();
     let term = Arc::new(crate::buffers::hold::Term::default());
     let replies = &mut connection.work.get_or_insert_with(Workspace::take).replies;
-    replies.hold_until_kept(0, Some(term.hold(70).for_removal(70)), 1);
+    replies.bar(0, Some(term.hold(70).for_removal(70)), 1);
     let served = serve(connection);
     let waits = || stage.shared.lock().engine.clients.sessions.get(id).unwrap().wait.is_some();
     client.write_all(b"BLPOP k 0\r\n").await.unwrap();

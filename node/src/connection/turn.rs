@@ -2,11 +2,11 @@
 
 use std::io;
 
-use redoubt_engine::Engine;
+use redoubt_engine::changes::Awaits;
 use redoubt_engine::commands::client;
 use redoubt_engine::execute::{Executed, Progress};
 use redoubt_engine::request::{Hole, Task};
-use redoubt_engine::session::{Buffers, Session};
+use redoubt_engine::session::Buffers;
 use redoubt_net::tls::is_stray_handshake;
 use redoubt_values::memory::LOOK_AHEAD;
 use redoubt_wire::resp::request::Limits;
@@ -52,12 +52,12 @@ pub(super) struct Holes {
     pub in_reply: bool,
     /// The command gets no reply; its tasks are still carried out.
     pub silent: bool,
-    /// The tasks' results reveal keys, so they wait for the in-sync set.
-    pub is_held: bool,
+    /// The copies that the tasks' results wait for, if they reveal keys.
+    pub awaits: Awaits,
 }
 
 impl<S: Socket> Connection<S> {
-    /// Executes the complete requests under one lock. Also returns whether the replication stream has grown.
+    /// Executes the complete requests under one lock. Also returns whether the stream has to be flushed.
     pub(super) fn turn(&mut self) -> (TurnEnd, bool) {
         let Workspace { input, pipeline, replies, spare, .. } =
             &mut **self.work.get_or_insert_with(Workspace::take);
@@ -71,7 +71,7 @@ impl<S: Socket> Connection<S> {
         // Another thread may have queued messages since the read. They must not follow the reply to UNSUBSCRIBE.
         let end = replies.position();
         if self.outbox.take(&mut replies.writer().buf) {
-            self.outbox.bar(replies, end, 0, self.client.shared.on_disk.reached());
+            self.outbox.bar(replies, end, 0);
         }
         // Read the clock only now: the wait for the lock may have been long.
         let now_us = clock::unix_us();
@@ -90,7 +90,6 @@ impl<S: Socket> Connection<S> {
         if may_own != input.is_owned() && (!may_own || owners.available_permits() > 0) {
             input.set_ownership(may_own.then(|| owners.clone().try_acquire_owned().ok()).flatten());
         }
-        let changes = core.engine.figures.stats.dirty;
         let Some(mut batch) = core.engine.begin_at_us(self.client.id, now_us) else {
             return (TurnEnd::Kill, false);
         };
@@ -173,7 +172,7 @@ impl<S: Socket> Connection<S> {
                     list,
                     in_reply,
                     silent: batch.silent,
-                    is_held: batch.engine.running.saw_keys,
+                    awaits: batch.engine.running.awaits,
                 }));
                 break;
             }
@@ -217,14 +216,10 @@ impl<S: Socket> Connection<S> {
         drop(batch);
         input.return_scratch(if let TurnEnd::Idle(missing) = turn { missing } else { 0 });
         let delivered = self.client.shared.deliver(&mut core);
-        // The Sentinels of an in-sync set learn of a slow disk from INFO, so their probes and orders do not wait for it.
-        let is_probe = |engine: &Engine| {
-            engine.replication.feed.insync.is_on()
-                && engine.figures.stats.dirty == changes
-                && engine.clients.sessions.get(self.client.id).is_some_and(Session::is_sentinel)
-        };
-        let on_disk_at = delivered.on_disk_at.filter(|_| !is_probe(&core.engine));
-        bar_batch(replies, first, answered, &removals, delivered.hold, on_disk_at);
+        bar_batch(replies, first, answered, &removals, delivered.hold);
+        // A reply may have seen a change whose client has yet to write it to the file.
+        let fed = delivered.fed
+            || (replies.hold().is_some_and(|hold| hold.awaits_file()) && self.client.shared.aof.owes_flush());
         if self.unsent == 0 && replies.capacity() > KEEP_BYTES {
             *spare = Some(core.spare_replies(spare.take(), replies.capacity()));
         }
@@ -239,7 +234,7 @@ impl<S: Socket> Connection<S> {
             drop(core);
             self.note_dismissal(dismissal);
         }
-        (turn, delivered.fed)
+        (turn, fed)
     }
 
     /// Connects this replica's socket to its writer, which sends the feed's output from now on.

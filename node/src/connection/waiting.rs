@@ -21,7 +21,6 @@ use super::{AHEAD_BYTES, Connection, Event, Socket, warn_of_input};
 use crate::buffers::outbox::Close;
 use crate::buffers::workspace::READ_BYTES;
 use crate::clock;
-use crate::replication::insync::hold_late_answer;
 use crate::shared::pause_over;
 
 /// The event that interrupted a connection's wait for something other than its client.
@@ -48,7 +47,7 @@ impl<S: Socket> Connection<S> {
     /// Carries the tasks out in order, and fills their holes with the results. Output before a hole is final and is
     /// sent first. Returns whether the connection stays open.
     pub(super) async fn fill(&mut self, holes: Holes) -> bool {
-        let Holes { list, in_reply, silent, is_held } = holes;
+        let Holes { list, in_reply, silent, awaits } = holes;
         let mut killed = false;
         if let (Some(work), Some(first)) = (&mut self.work, list.first()) {
             work.replies.hold_back(first.at, in_reply);
@@ -73,7 +72,7 @@ impl<S: Socket> Connection<S> {
                 Task::Wait(wait) => Some(*wait),
                 _ => None,
             };
-            let sees_keys = is_held && matches!(hole.task, Task::Work(_) | Task::Migrate(..));
+            let sees_keys = awaits.any() && matches!(hole.task, Task::Work(_) | Task::Migrate(..));
             let mut done = Box::pin(perform(&shared, self.client.id, hole.task, protocol));
             let bytes = match (self.while_waiting(done.as_mut(), AHEAD_BYTES).await, ends_early) {
                 (Ok(bytes), _) => bytes,
@@ -105,9 +104,9 @@ impl<S: Socket> Connection<S> {
                 session.note_late_refusal(!self.pending_input().is_empty(), clock::unix_ms());
             }
             if let (Some(work), false) = (&mut self.work, silent) {
-                let hold = sees_keys.then(|| hold_late_answer(&shared)).flatten();
+                let hold = sees_keys.then(|| shared.hold_late_answer(awaits)).flatten();
                 let count = usize::from(!in_reply && !bytes.is_empty());
-                work.replies.hold_until_kept(work.replies.position(), hold, count);
+                work.replies.bar(work.replies.position(), hold, count);
                 work.replies.fill_with(bytes);
             }
         }
@@ -168,14 +167,10 @@ impl<S: Socket> Connection<S> {
 
     /// Waits until the first barrier may be lifted. Returns whether the connection stays open.
     pub(super) async fn wait_for_barrier(&mut self) -> bool {
-        let Some(work) = &mut self.work else { return true };
-        let shared = self.client.shared.clone();
-        let mut on_disk = shared.on_disk.wait_for(work.replies.barrier().unwrap_or(0));
-        let mut hold = work.replies.hold().cloned();
-        let mut over = std::pin::pin!(poll_fn(|cx| match &mut hold {
-            Some(hold) => hold.poll(cx),
-            None => on_disk.poll(cx),
-        }));
+        let Some(mut hold) = self.work.as_mut().and_then(|work| work.replies.hold().cloned()) else {
+            return true;
+        };
+        let mut over = std::pin::pin!(poll_fn(|cx| hold.poll(cx)));
         loop {
             match self.while_waiting(over.as_mut(), AHEAD_BYTES).await {
                 Ok(()) => return true,

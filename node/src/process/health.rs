@@ -1,6 +1,6 @@
 //! Whether the node can do its job: one fact, with a reason.
 //!
-//! A thread of its own looks once a second, and never waits for the disk or long for the engine. It passes its verdict
+//! A thread of its own looks four times a second, and never waits for the disk or long for the engine. It passes its verdict
 //! to the in-sync set, from where INFO and `/ready` read it, and to the bus, which reads it without the engine's lock.
 //!
 //! Deadlines are counted in looks, not in time. So a process that was stopped, or is starved as a whole, does not take
@@ -20,19 +20,20 @@ use super::facts::cpu_now;
 use crate::fault::Vital;
 use crate::shared::Shared;
 
-const INTERVAL: Duration = Duration::from_secs(1);
+const LOOKS_A_SECOND: u32 = 4;
+const INTERVAL: Duration = Duration::from_millis(1000 / LOOKS_A_SECOND as u64);
 /// The longest time that a look waits for the engine's lock.
 const LOCK_LIMIT: Duration = Duration::from_millis(100);
-/// The number of looks that must find one write or sync running, if clients wait for it.
-const AWAITED_LOOKS: u32 = 4;
+/// The number of looks that must find one write or sync running, if clients wait for it. They span three seconds.
+const AWAITED_LOOKS: u32 = 3 * LOOKS_A_SECOND + 1;
 /// The same for a sync that no client waits for, and for threads that make no progress.
-const PATIENT_LOOKS: u32 = 10;
+const PATIENT_LOOKS: u32 = 10 * LOOKS_A_SECOND;
 /// The number of looks for which a disk that hung stays sick. One that is always slow must not seem well in between.
-const RECOVERY_LOOKS: u32 = 10;
+const RECOVERY_LOOKS: u32 = 10 * LOOKS_A_SECOND;
 /// A process that uses more processor time between two looks is at work, in µs.
-const AT_WORK_US: u64 = 20_000;
+const AT_WORK_US: u64 = 20_000 / LOOKS_A_SECOND as u64;
 /// A starting process that uses this much is parsing a large key, and not merely answering those who wait for it.
-const PARSING_US: u64 = 200_000;
+const PARSING_US: u64 = 200_000 / LOOKS_A_SECOND as u64;
 
 /// Starts the thread that watches the disk, and the event loops of the workers and of the control thread.
 ///
@@ -96,8 +97,8 @@ impl Watcher {
             write: shared.aof.writes.running(),
             sync: shared.aof.syncs.running(),
             start: engine.and_then(progress_of_start).filter(|_| used_us < PARSING_US),
-            replies_wait_for_sync: shared.aof.syncs_at_once(),
-            file_error: shared.aof.obstacle(),
+            replies_wait_for_sync: shared.aof.commit.syncs_at_once(),
+            file_error: shared.aof.commit.error(),
             save_fails: self.save_fails
                 || shared.cluster.as_ref().is_some_and(|bus| bus.records_fail.load(Relaxed)),
             is_unfit_master: self.is_unfit_master,
@@ -208,10 +209,10 @@ impl Streak {
 mod tests {
     use super::*;
 
-    /// The verdicts of 30 looks: `.` for none, `h` for a disk that hangs, `w` for stuck workers.
+    /// The verdicts at the end of 30 seconds: `.` for none, `h` for a disk that hangs, `w` for stuck workers.
     fn verdicts(signs: impl Fn(u64) -> Signs) -> String {
         let mut judge = Judge::default();
-        let letter = |look| match judge.judge(signs(look)) {
+        let letter = |second| match (0..LOOKS_A_SECOND).fold(None, |_, _| judge.judge(signs(second))) {
             None => '.',
             Some(Sickness::DiskHangs) => 'h',
             Some(Sickness::WorkersStuck) => 'w',
@@ -221,11 +222,11 @@ mod tests {
     }
 
     #[test]
-    fn a_disk_whose_every_sync_takes_three_looks_is_well() {
-        let slow = |look| Some(look / 3);
-        let signs = |look| Signs {
-            write: slow(look),
-            sync: slow(look),
+    fn a_disk_whose_every_sync_takes_three_seconds_is_well() {
+        let slow = |second| Some(second / 3);
+        let signs = |second| Signs {
+            write: slow(second),
+            sync: slow(second),
             replies_wait_for_sync: true,
             ..Signs::default()
         };
@@ -234,19 +235,19 @@ mod tests {
 
     #[test]
     fn a_disk_that_is_always_too_slow_does_not_seem_well_in_between() {
-        let signs = |look| Signs { write: Some(look / 5), ..Signs::default() };
+        let signs = |second| Signs { write: Some(second / 5), ..Signs::default() };
         assert_eq!(verdicts(signs), format!("...{}", "h".repeat(27)));
     }
 
     #[test]
     fn a_sync_that_nobody_waits_for_has_more_time() {
-        let signs = |look| Signs { sync: (look < 12).then_some(1), ..Signs::default() };
+        let signs = |second| Signs { sync: (second < 12).then_some(1), ..Signs::default() };
         assert_eq!(verdicts(signs), ".........hhhhhhhhhhhh.........");
     }
 
     #[test]
-    fn workers_are_stuck_only_after_ten_looks_in_a_row_and_well_at_once() {
-        let signs = |look| Signs { is_loop_stuck: look != 9 && look < 22, ..Signs::default() };
+    fn workers_are_stuck_only_after_ten_seconds_in_a_row_and_well_at_once() {
+        let signs = |second| Signs { is_loop_stuck: second != 9 && second < 22, ..Signs::default() };
         assert_eq!(verdicts(signs), "...................www........");
     }
 

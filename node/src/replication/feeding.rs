@@ -21,10 +21,10 @@ use super::snapshot;
 use super::writer::ReplicaWriter;
 use crate::clock;
 use crate::pace::Cancel;
-use crate::persistence::aof::{follow_file, fsynced, wait_for_disk};
+use crate::persistence::aof::{follow_file, fsynced};
 use crate::persistence::save::save_point_due;
 use crate::persistence::snapshot_point::{give_way, is_cut, set_goes_first};
-use crate::shared::{Core, Delivered, Shared, note_output_overrun};
+use crate::shared::{Core, Shared, note_output_overrun};
 
 /// The driver's state for feeding replicas. Guarded by the engine's lock.
 #[derive(Debug, Default)]
@@ -103,8 +103,9 @@ impl Feeding {
     }
 }
 
-/// Moves the batch's effects into the stream, and carries out the feed's resulting outputs.
-pub(crate) fn feed_replicas(shared: &Shared, core: &mut Core) -> Delivered {
+/// Moves the batch's effects into the stream, and carries out the feed's resulting outputs. Returns whether the stream has
+/// grown.
+pub(crate) fn feed_replicas(shared: &Shared, core: &mut Core) -> bool {
     let mut fed = !core.engine.effects.is_empty();
     core.engine.settle_stream();
     follow_file(shared, core);
@@ -131,7 +132,8 @@ pub(crate) fn feed_replicas(shared: &Shared, core: &mut Core) -> Delivered {
         core.engine.settle_stream();
         shared.replication.notify_one();
     }
-    Delivered { fed, on_disk_at: wait_for_disk(shared, core), hold: None }
+    shared.aof.note_end(core);
+    fed
 }
 
 /// The delay for a client that has written, while a replica is far behind. A Sentinel's PING must not wait behind

@@ -153,7 +153,12 @@ impl Driver {
     /// Runs one step under the lock, and waits for the next.
     async fn step(&mut self) {
         let (deadline_ms, jobs) = self.turn();
+        let holds_receipt_back = self.client.is_some() && self.shared.aof.owes_flush();
         self.shared.flush_replicas();
+        if holds_receipt_back && !self.shared.aof.owes_flush() {
+            // The file has just taken the changes, so their receipt need not wait for another step.
+            self.carry_out(&mut self.shared.clone().lock());
+        }
         for job in jobs {
             self.start(job);
         }
@@ -248,9 +253,9 @@ impl Driver {
     /// Carries out the link's outputs.
     fn carry_out(&mut self, core: &mut Core) {
         if core.engine.replication.feed.insync.syncs() {
-            report_disk(core);
+            report_disk(core, &self.shared.aof);
         }
-        let (fsynced, receipt) = (fsynced(core), receipt(core));
+        let (fsynced, receipt) = (fsynced(core), receipt(core, &self.shared.aof));
         core.engine.replication.set_fsynced(fsynced);
         core.engine.replication.set_receipt(receipt);
         while let Some(output) = core.engine.replication.poll_output(None) {

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use redoubt_engine::Engine;
+use redoubt_engine::changes::Awaits;
 use redoubt_engine::commands::client;
 use redoubt_engine::config::OutputLimit;
 use redoubt_engine::pushes::Messages;
@@ -18,10 +19,11 @@ use super::{Control, Core, Shared};
 use crate::buffers::hold::Hold;
 use crate::buffers::outbox::{Close, Outbox, Pushed};
 use crate::buffers::shared_mail::{self, SharedMail};
+use crate::persistence::aof::hold_for_file;
 use crate::persistence::aside::set_aside;
 use crate::persistence::snapshot_point::{call_off_save, call_off_snapshot};
 use crate::replication::feeding::{feed_replicas, stop_feeding};
-use crate::replication::insync::take_hold;
+use crate::replication::insync::hold_for_set;
 
 /// The results of delivering a batch's outputs, as far as the connection itself has to know them.
 #[must_use]
@@ -29,9 +31,7 @@ use crate::replication::insync::take_hold;
 pub struct Delivered {
     /// The stream has grown: call [`Shared::flush_replicas`] before any client learns of the writes.
     pub fed: bool,
-    /// The replies of the batch may be sent when [`Shared::on_disk`] has reached this position.
-    pub on_disk_at: Option<u64>,
-    /// The hold of the in-sync set that the batch's replies also wait for.
+    /// The hold that the batch's replies wait for.
     pub hold: Option<Hold>,
 }
 
@@ -45,7 +45,9 @@ impl Shared {
         core.engine.redirect_idle_clients();
         // Take the outputs before the hold: that serves blocked clients, whose replies the hold has to cover.
         let outputs = core.engine.has_outputs().then(|| core.engine.take_outputs());
-        let hold = take_hold(core);
+        let (awaits, seen) =
+            (std::mem::take(&mut core.engine.running.awaits), core.engine.changes.take_seen());
+        let mut hold = awaits.set.then(|| hold_for_set(core, seen));
         // Output for clients is routed last, when the stream has the batch and the position that the disk has to reach
         // is known.
         let mut mail = outputs.unwrap_or_default();
@@ -65,19 +67,26 @@ impl Shared {
             // If the pool is gone the process is ending, and dropping the garbage on this thread is just as good.
             let _ = self.trash.send(trash);
         }
-        let delivered = feed_replicas(self, core);
+        let fed = feed_replicas(self, core);
+        if awaits.file {
+            hold = hold_for_file(self, core, seen, hold);
+        }
         for output in mail {
-            if let Some(place) = delivered.on_disk_at {
-                core.outboxes_of(&output).for_each(|outbox| outbox.hold_until(place));
-                // Wake the file's thread, since not every caller flushes afterwards.
-                self.aof.wake();
-            }
             self.route(core, output, hold.as_ref());
         }
         core.engine.settle_cluster();
-        // A reply that has seen another client's change must not overtake that change on its way to the file.
-        let fed = delivered.fed || (hold.is_some() && self.aof.owes_flush());
-        Delivered { fed, hold, ..delivered }
+        Delivered { fed, hold }
+    }
+
+    /// The hold for an answer about keys that was made outside of a batch, and is complete now.
+    pub fn hold_late_answer(&self, awaits: Awaits) -> Option<Hold> {
+        let mut core = self.lock();
+        core.engine.running.awaits = awaits;
+        core.engine.changes.see_all();
+        let hold = self.deliver(&mut core).hold;
+        drop(core);
+        self.flush_replicas();
+        hold
     }
 
     /// Writes the stream's new bytes to where they must be before any client learns of them: to the append-only file,

@@ -34,7 +34,6 @@ use tokio::sync::{Notify, Semaphore, oneshot};
 
 use crate::activity::Health;
 use crate::buffers::outbox::Outbox;
-use crate::buffers::watermark::Watermark;
 use crate::cluster::ClusterBus;
 use crate::fault::Vital;
 use crate::persistence::aof::Aof;
@@ -91,8 +90,6 @@ pub struct Shared {
     pub(crate) rereading: Rereading,
     /// The bus, in cluster mode.
     pub cluster: Option<Arc<ClusterBus>>,
-    /// The stream position up to which the append-only file is as durable as `appendfsync` asks for.
-    pub on_disk: Watermark,
     /// The permits for connections to own an input buffer.
     pub(crate) owners: Arc<Semaphore>,
     /// The places of slow commands that run without the engine's lock.
@@ -194,7 +191,6 @@ impl Shared {
             damaged: Kept::default(),
             rereading: Rereading::default(),
             cluster: None,
-            on_disk: Watermark::default(),
             owners: Arc::new(Semaphore::new(MOST_OWNERS)),
             slow_commands: Semaphore::new(SLOW_COMMANDS as usize),
             replicas: Replicas::default(),

@@ -89,6 +89,8 @@ pub struct Command {
     pub is_plain: bool,
     /// The command's reply waits only for the changes of the keys that it names (`changes.rs`).
     pub is_plain_read: bool,
+    /// The command's reply may reveal something about keys.
+    pub(crate) is_about_keys: bool,
     /// The calls whose reply may be the only trace of removed data.
     pub(crate) removes: Removes,
 }
@@ -130,7 +132,18 @@ impl CommandTable {
             assert!(twice.is_none(), "{full_name} stands twice in the command table");
             let (is_plain, is_plain_read) = (is_plain(spec), crate::changes::is_plain_read(spec));
             let removes = Removes::of(spec);
-            table.rows.push(Command { spec, handler, index, full_name, is_plain, is_plain_read, removes });
+            let mut command = Command {
+                spec,
+                handler,
+                index,
+                full_name,
+                is_plain,
+                is_plain_read,
+                is_about_keys: false,
+                removes,
+            };
+            command.is_about_keys = crate::changes::may_reveal_keys(&command);
+            table.rows.push(command);
         }
         table
     }

@@ -52,7 +52,7 @@ impl Engine {
         if self.scripts.is_busy() && command.spec.name == "reset" && self.has_output_for(session.id, 0) {
             return Err(self.postpone(session, command, reply));
         }
-        let saw_keys = self.running.saw_keys;
+        let awaits = self.running.awaits;
         let allowed = match command.spec.accepts(args.len()) {
             true => self.gates(session, command, args).and_then(|()| match session.admission {
                 Admission::Regular => Ok(()),
@@ -72,8 +72,8 @@ impl Engine {
             return Err(Executed::Done);
         }
         if self.clients.pauses.any() && self.held_back(session, command, args) {
-            // A paused command has read nothing yet, so it need not wait for the in-sync set.
-            self.running.saw_keys = saw_keys;
+            // A paused command has read nothing yet, so it need not wait for any change.
+            self.running.awaits = awaits;
             return Err(self.postpone(session, command, reply));
         }
         if command.has(Flags::ADMIN) && command.spec.name == "psync" && self.delays_takeover(session.id, args)

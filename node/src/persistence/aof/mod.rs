@@ -1,20 +1,13 @@
 //! The append-only file while the node runs: who writes it, when it is on disk, and how it follows the configuration.
 //!
 //! The file is a reader of the stream, as a replica is (`crates/replication/src/stream/`), and needs nothing of the
-//! engine. It is written in one of two ways:
-//!
-//! - With `appendfsync always` a thread writes and syncs in groups. While it syncs, connections keep executing commands
-//!   and hold their replies back ([`Shared::on_disk`]), so that one sync serves all that was written meanwhile.
-//! - Otherwise a connection writes the new effects before it answers, for all connections that were ready with it. So
-//!   an acknowledged write outlives the process (`flush.rs`), which the mark proves at the next start (`mark/`). The
-//!   thread syncs once a second, or sooner for a client in WAITAOF.
-//!
-//! A master that is alone in its in-sync set may use the first way for a while (`sync-when-alone`). The set then holds its
-//! replies back, so that a write which fails is never acknowledged, and ends no process.
+//! engine. Replies wait until it is written or synced (`commit.rs`), while their connections go on executing commands. So
+//! one write (`flush.rs`) and one sync (`thread.rs`) serve all that has come meanwhile. After a kill, the mark proves that the
+//! file has all that was acknowledged (`mark/`).
 //!
 //! The file changes only at *switches*: positions in the stream from which on another increment is written, or none. A rewrite
 //! and a stop set one under the engine's lock; the thread carries it out when all before it is on disk. Writes behind a switch
-//! wait for that. So do their replies: with `appendfsync no` at once, with `everysec` after two seconds.
+//! wait for that, and so do their replies.
 //!
 //! ```text
 //! position   … 700              900              1200 …
@@ -23,6 +16,7 @@
 //!                             on disk             ^ switch: the snapshot point of a rewrite
 //! ```
 
+mod commit;
 mod flush;
 mod mark;
 #[cfg(test)]
@@ -36,21 +30,22 @@ mod thread;
 
 use std::collections::VecDeque;
 use std::fs::File;
-use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU8, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::thread::Thread;
 
+use commit::Commit;
 pub use mark::{Mark, history_number};
 use parking_lot::{Condvar, Mutex};
 use redoubt_engine::config::{AppendFsync, Config};
 use redoubt_engine::facts::{FileFigures, FileMode, Purpose};
 use redoubt_engine::load::Loading;
+use redoubt_insync::Sickness;
 use redoubt_persist::aof::writer::{At, Beginning, IncrementWriter};
 use redoubt_persist::aof::{Folder, FolderError, manifest_name};
 use redoubt_replication::lineage::ReplId;
-use redoubt_wire::{notice, warning};
+use redoubt_wire::notice;
 pub(crate) use reread::reread_append_only_file;
 pub(crate) use rewrite::rewrite_if_due;
 pub(crate) use start::{open_file_at_start, suspend_file, sync_file};
@@ -60,13 +55,9 @@ use super::healing::end_keeping_if_confirmed;
 use super::save::stream_position;
 use super::snapshot_point::{call_off_save, is_cut, take_snapshot_point};
 use crate::activity::Activity;
+use crate::buffers::hold::Hold;
 use crate::clock;
 use crate::shared::{Core, Shared};
-
-/// The longest time that writes wait for a sync to end.
-const SYNC_TIMEOUT_MS: u64 = 2_000;
-/// The minimum interval between log lines about a file that cannot be written.
-const LOG_EVERY_MS: u64 = 30_000;
 
 /// The bytes of heartbeats and messages after which the file of an in-sync set notes its place, although it has no change.
 const UNNOTED_BYTES: u64 = 256 * 1024;
@@ -74,6 +65,8 @@ const UNNOTED_BYTES: u64 = 256 * 1024;
 /// The driver's part of the append-only file.
 #[derive(Debug)]
 pub struct Aof {
+    /// How far the file is written and synced.
+    pub(crate) commit: Commit,
     /// The writer of the current increment; `None` while no file is written.
     writer: Mutex<Option<IncrementWriter>>,
     /// The folder of the file that is written.
@@ -95,21 +88,12 @@ pub struct Aof {
     switches: Mutex<VecDeque<(u64, FileSwitch)>>,
     /// The stream position of the first pending change of file; `u64::MAX` if there is none.
     next_switch: AtomicU64,
-    /// The time at which the last change of file was scheduled, in monotonic ms.
-    switch_ms: AtomicU64,
     thread: OnceLock<Thread>,
-    /// The thread that writes while the file is being synced.
+    /// The thread that writes while the file is being synced, and its turns.
     relay: OnceLock<Thread>,
+    relayed: Activity,
     /// The proof that the file has all acknowledged changes.
     pub(crate) mark: Mark,
-    /// The stream position at the end of the last batch that has changed the data.
-    changed: AtomicU64,
-    /// The replication offset after the last change of the data.
-    changed_offset: AtomicU64,
-    /// The stream position up to which the file is written.
-    written: AtomicU64,
-    /// A thread that serves has waited for the file in vain, and the file has not caught up since.
-    is_late: AtomicBool,
     /// The place in the replication history at which the synced part of the file ends, if that is known.
     pub(crate) synced_place: Mutex<Option<At>>,
     /// The writes to the file.
@@ -122,34 +106,16 @@ pub struct Aof {
     is_being_read: AtomicBool,
     /// A rewrite has claimed the snapshot point, and has yet to be begun.
     rewrite: AtomicBool,
-    /// The value of `appendfsync`, as its enum discriminant.
-    policy: AtomicU8,
     /// Whether `aof-timestamp-enabled` is on.
     stamps: AtomicBool,
-    /// Another node of the in-sync set has all that this one acknowledges.
-    has_second_copy: AtomicBool,
-    /// Syncs are suspended for now (`no-appendfsync-on-rewrite`).
-    spared: AtomicBool,
-    /// The stream position beyond which the in-sync set acknowledges only what is synced; `u64::MAX` if it does not wait
-    /// for syncs.
-    awaited_from: AtomicU64,
     /// The stream position up to which a client in WAITAOF, here or on the master, waits for a sync.
-    wanted: AtomicU64,
-    /// The in-sync set acknowledges only data on disk, so the task that drives replication must be woken after each sync.
+    asked_for: AtomicU64,
+    /// A receipt or the in-sync set waits for the file, so the task that drives replication must be woken when it advances.
     pub(crate) wakes_link: AtomicBool,
-    /// The time since which writes have waited for a sync to end, in monotonic ms; 0 if none does.
-    postponed_ms: AtomicU64,
     /// The file's thread knows that written data are still to be synced.
     unsynced: AtomicBool,
     /// The total size of the parts that are no longer written, in bytes.
     other_bytes: AtomicU64,
-    write_error: AtomicI32,
-    sync_error: AtomicI32,
-    /// After a failed sync: the position before which data may be lost until a new base holds them. 0 if no sync has
-    /// failed.
-    suspect: AtomicU64,
-    /// The time at which an error was last logged, in monotonic ms.
-    logged_ms: AtomicU64,
     pause: Mutex<rewrite::Pause>,
     figures: Arc<FileFigures>,
 }
@@ -167,6 +133,7 @@ impl Aof {
     /// The initial state, in which no file is written. INFO shows `figures`.
     pub fn new(figures: Arc<FileFigures>) -> Aof {
         Aof {
+            commit: Commit::new(figures.clone()),
             writer: Mutex::default(),
             folder: Mutex::default(),
             in_force: Mutex::default(),
@@ -179,110 +146,43 @@ impl Aof {
             open: AtomicBool::new(false),
             switches: Mutex::default(),
             next_switch: AtomicU64::new(u64::MAX),
-            switch_ms: AtomicU64::new(0),
             thread: OnceLock::new(),
             relay: OnceLock::new(),
+            relayed: Activity::default(),
             mark: Mark::default(),
-            changed: AtomicU64::new(0),
-            changed_offset: AtomicU64::new(0),
-            written: AtomicU64::new(0),
-            is_late: AtomicBool::new(false),
             synced_place: Mutex::default(),
             writes: Activity::default(),
             syncs: Activity::default(),
             sync_turn: Mutex::default(),
             is_being_read: AtomicBool::new(false),
             rewrite: AtomicBool::new(false),
-            policy: AtomicU8::new(AppendFsync::EverySec as u8),
             stamps: AtomicBool::new(false),
-            has_second_copy: AtomicBool::new(false),
-            spared: AtomicBool::new(false),
-            awaited_from: AtomicU64::new(u64::MAX),
-            wanted: AtomicU64::new(0),
+            asked_for: AtomicU64::new(0),
             wakes_link: AtomicBool::new(false),
-            postponed_ms: AtomicU64::new(0),
             unsynced: AtomicBool::new(false),
             other_bytes: AtomicU64::new(0),
-            write_error: AtomicI32::new(0),
-            sync_error: AtomicI32::new(0),
-            suspect: AtomicU64::new(0),
-            logged_ms: AtomicU64::new(0),
             pause: Mutex::default(),
             figures,
         }
     }
 
-    fn is_always(&self) -> bool {
-        self.policy.load(Ordering::Relaxed) == AppendFsync::Always as u8
-    }
-
-    fn is_awaited(&self) -> bool {
-        self.awaited_from.load(Ordering::Acquire) != u64::MAX
-    }
-
-    /// Whether replies wait for the file's syncs.
-    pub(crate) fn syncs_at_once(&self) -> bool {
-        self.is_always() || self.is_awaited()
-    }
-
-    /// Sets whether the in-sync set waits for syncs, at the stream position `end`. To be called under the engine's lock,
-    /// before the set releases any reply.
-    pub(crate) fn set_awaited(&self, is_awaited: bool, end: u64) {
-        if is_awaited == self.is_awaited() {
-            return;
+    /// Sets whether the in-sync set waits for syncs. To be called under the engine's lock.
+    pub(crate) fn set_awaited(&self, is_awaited: bool) {
+        if self.commit.set_awaited(is_awaited) {
+            self.wake();
         }
-        self.awaited_from.store(if is_awaited { end } else { u64::MAX }, Ordering::Release);
-        if !is_awaited {
-            // Replies that have waited for the file may leave now, although it lacks their changes.
-            self.mark.run_ahead(self.changed.load(Ordering::Acquire));
+    }
+
+    /// Notes how far the file has to come, after a batch. A file that was turned off may still be open, but gets no more.
+    pub(crate) fn note_end(&self, core: &Core) {
+        let feed = &core.engine.replication.feed;
+        if feed.is_filed() {
+            self.commit.note_end(feed.stream().end());
         }
-        self.wake();
-    }
-
-    /// The part of the stream up to `end` that may be acknowledged without a sync.
-    fn unawaited(&self, end: u64) -> u64 {
-        end.min(self.awaited_from.load(Ordering::Acquire))
-    }
-
-    /// Whether writes wait for a sync in progress. With `appendfsync no` they never do: an acknowledged write has been
-    /// handed to the system.
-    fn may_postpone(&self) -> bool {
-        self.policy.load(Ordering::Relaxed) == AppendFsync::EverySec as u8
     }
 
     fn is_open(&self) -> bool {
         self.open.load(Ordering::Acquire)
-    }
-
-    /// The number of the error that keeps the file from being written or synced; 0 for none.
-    fn error(&self) -> i32 {
-        self.figures.error.load(Ordering::Relaxed)
-    }
-
-    /// Like [`Aof::error`]. But while the in-sync set waits for syncs, a failed one counts until there is a new base.
-    pub(crate) fn obstacle(&self) -> i32 {
-        match self.error() {
-            0 if self.is_awaited() && self.has_gaps() => libc::EIO,
-            error => error,
-        }
-    }
-
-    /// Whether the file may lack changes, since a write fails or a sync has failed.
-    pub(crate) fn has_gaps(&self) -> bool {
-        self.error() != 0 || self.suspect.load(Ordering::Acquire) != 0
-    }
-
-    /// Whether the last write has failed.
-    fn has_failed(&self) -> bool {
-        self.write_error.load(Ordering::Relaxed) != 0
-    }
-
-    /// Whether a pending change of file keeps the stream up to `end` from being written for longer than `appendfsync`
-    /// allows.
-    fn is_held_up(&self, end: u64) -> bool {
-        let waited_ms = || clock::monotonic_ms().saturating_sub(self.switch_ms.load(Ordering::Relaxed));
-        self.next_switch.load(Ordering::Acquire) < end
-            && (!self.may_postpone() || waited_ms() >= SYNC_TIMEOUT_MS)
     }
 
     pub(crate) fn wake(&self) {
@@ -310,45 +210,16 @@ impl Aof {
                 self.owes_place.load(Ordering::Relaxed) && self.owes_place.swap(false, Ordering::Relaxed);
             if lacks_place || owes_place { writer.close(None) } else { Ok(()) }
         });
-        self.written.store(writer.written(), Ordering::Relaxed);
-        match result {
-            Ok(()) => self.mark.advance(writer.written(), writer.read_place()),
-            // Only the in-sync set waits for a file that fails. The next writes are refused.
-            Err(_) => self.mark.run_ahead(self.unawaited(end)),
-        }
-        if writer.written() == end {
-            self.is_late.store(false, Ordering::Release);
+        if result.is_ok() {
+            // The mark comes first, since the commit lets acknowledgements go.
+            self.mark.advance(writer.written(), writer.read_place());
         }
         if let ms @ 1.. = clock::monotonic_ns().saturating_sub(start_ns) / 1_000_000 {
             self.figures.longest_write_ms.fetch_max(ms, Ordering::Relaxed);
         }
-        self.postponed_ms.store(0, Ordering::Release);
         self.figures.size.store(self.other_bytes.load(Ordering::Relaxed) + writer.size(), Ordering::Relaxed);
         self.figures.pending.store(end - writer.written(), Ordering::Relaxed);
-        match result {
-            Ok(()) if !self.has_failed() => {}
-            Ok(()) => {
-                notice!("AOF write error looks solved, Redis can write again.");
-                self.set_error(&self.write_error, None);
-            }
-            Err(error) => {
-                let now_ms = clock::monotonic_ms();
-                let first = !self.has_failed();
-                if first || now_ms - self.logged_ms.load(Ordering::Relaxed) > LOG_EVERY_MS {
-                    self.logged_ms.store(now_ms, Ordering::Relaxed);
-                    warning!("Error writing to the AOF file: {error}");
-                }
-                self.set_error(&self.write_error, Some(&error));
-            }
-        }
-    }
-
-    fn set_error(&self, which: &AtomicI32, error: Option<&io::Error>) {
-        let number = error.map_or(0, |error| error.raw_os_error().unwrap_or(libc::EIO));
-        which.store(number, Ordering::Relaxed);
-        let (write, sync) = (&self.write_error, &self.sync_error);
-        let present = [write, sync].map(|error| error.load(Ordering::Relaxed)).into_iter().find(|e| *e != 0);
-        self.figures.error.store(present.unwrap_or(0), Ordering::Relaxed);
+        self.commit.note_write(writer.written(), result);
     }
 
     /// Schedules a change of file for when the stream is written up to `position`. To be called under the engine's
@@ -356,7 +227,6 @@ impl Aof {
     fn set_switch(&self, position: u64, switch: FileSwitch) {
         let mut switches = self.switches.lock();
         debug_assert!(switches.back().is_none_or(|(last, _)| *last <= position));
-        self.switch_ms.store(clock::monotonic_ms(), Ordering::Relaxed);
         switches.push_back((position, switch));
         self.next_switch.store(switches[0].0, Ordering::Release);
         drop(switches);
@@ -368,20 +238,12 @@ impl Aof {
         *self.folder.lock() = folder.to_path_buf();
         self.other_bytes.store(other_bytes, Ordering::Relaxed);
         self.figures.size.store(other_bytes + writer.size(), Ordering::Relaxed);
-        self.written.store(writer.written(), Ordering::Relaxed);
+        self.commit.note_open(writer.written());
         *self.synced_place.lock() = None;
         self.openings.fetch_add(1, Ordering::AcqRel);
         *self.writer.lock() = Some(writer);
         self.open.store(true, Ordering::Release);
         self.wake();
-    }
-
-    /// Records that the dataset at stream `position`, which is replication `offset`, is on disk in a file that is in
-    /// force.
-    fn is_held(&self, position: u64, offset: u64) {
-        if self.figures.synced.fetch_max(position, Ordering::AcqRel) <= position {
-            self.figures.synced_offset.store(offset, Ordering::Release);
-        }
     }
 
     /// Waits until the file that was written before is closed.
@@ -394,24 +256,59 @@ impl Aof {
     }
 }
 
-/// The stream position that the file has to reach before the replies of this batch may be sent.
-pub(crate) fn wait_for_disk(shared: &Shared, core: &Core) -> Option<u64> {
+/// Adds the wait for the file to the hold `of_set`, for the replies and messages of the finished batch. They tell of no
+/// change after the offset `seen`, if that is known.
+#[inline]
+pub(crate) fn hold_for_file(
+    shared: &Shared,
+    core: &Core,
+    seen: Option<u64>,
+    of_set: Option<Hold>,
+) -> Option<Hold> {
+    let engine = &core.engine;
+    // A file that was turned off may still be open, but will never reach the stream's end.
+    if !engine.replication.feed.is_filed() {
+        return of_set;
+    }
+    // A client that reads another's write must not see it earlier than the writer does.
+    let position = engine.position_of(seen.unwrap_or_else(|| engine.last_change()));
+    shared.aof.commit.hold(position, policy(core), of_set)
+}
+
+/// The `appendfsync` that is in force now.
+fn policy(core: &Core) -> AppendFsync {
+    let config = &core.engine.settings.config;
+    if config.no_appendfsync_on_rewrite && is_cut(core) { AppendFsync::No } else { config.appendfsync }
+}
+
+/// The replication offset up to which the file has every change as the policy asks; `None` if no file is written.
+pub(crate) fn committed_offset(core: &Core, aof: &Aof) -> Option<u64> {
+    let position = match policy(core) {
+        AppendFsync::Always if is_filed(core) => aof.commit.synced(),
+        _ => aof.commit.written(),
+    };
+    core.engine.replication.feed.is_filed().then(|| offset_at(core, position))
+}
+
+/// The replication offset up to which the file has every change on disk.
+pub(crate) fn synced_offset(core: &Core, aof: &Aof) -> u64 {
+    offset_at(core, aof.commit.synced())
+}
+
+/// The replication offset up to which a file that has reached `position` has every change.
+fn offset_at(core: &Core, position: u64) -> u64 {
     let feed = &core.engine.replication.feed;
-    // An append-only file that was turned off may still be open, but will never reach the stream's end.
-    if !feed.is_filed() {
-        return None;
+    let end = feed.lineage().offset();
+    // Positions and offsets grow alike. The file has no part in the heartbeats and messages behind the last change.
+    let reached = end.saturating_sub(feed.stream().end().saturating_sub(position));
+    if reached >= feed.lineage().changed_at() { end } else { reached }
+}
+
+/// Wakes the task that drives replication, if it has to pass on that the file has advanced.
+fn tell_link(shared: &Shared) {
+    if shared.aof.wakes_link.load(Ordering::Acquire) {
+        shared.replication.notify_one();
     }
-    let has_changed = note_change(shared, core);
-    // Wait for the whole stream: a client that reads another's write must not see it earlier than the writer does.
-    let end = feed.stream().end();
-    if core.engine.settings.config.appendfsync != AppendFsync::Always {
-        let waits = shared.aof.is_held_up(end) || (has_changed && shared.aof.is_only_copy_overdue());
-        if !waits {
-            return None;
-        }
-        shared.aof.wake();
-    }
-    (shared.on_disk.reached() < end).then_some(end)
 }
 
 /// Brings the file into line with the configuration and with changes to the dataset. Called after each batch.
@@ -432,8 +329,10 @@ pub(crate) fn follow_file(shared: &Shared, core: &mut Core) {
     let engine = &mut core.engine;
     let (appendonly, loads) = (engine.settings.config.appendonly, engine.dataset.loading != Loading::No);
     let file = &mut engine.figures.facts.persistence.file;
-    if std::mem::take(&mut file.sync_wanted) {
-        shared.aof.wanted.store(engine.replication.feed.stream().end(), Ordering::Release);
+    if std::mem::take(&mut file.sync_wanted) && !shared.aof.commit.has_policy(AppendFsync::No) {
+        let end = engine.replication.feed.stream().end();
+        shared.aof.asked_for.store(end, Ordering::Release);
+        shared.aof.commit.want_sync(end);
         shared.aof.wake();
     }
     match file.mode {
@@ -472,29 +371,14 @@ pub(crate) fn note_place_if_due(shared: &Shared, core: &Core) {
     }
 }
 
-/// Notes where the last change of the data ends. The file has no part in the heartbeats and messages after it.
-/// Returns whether that change is new.
-fn note_change(shared: &Shared, core: &Core) -> bool {
-    let feed = &core.engine.replication.feed;
-    let offset = feed.lineage().changed_at();
-    let is_new = shared.aof.changed_offset.load(Ordering::Relaxed) != offset;
-    if is_new {
-        shared.aof.changed_offset.store(offset, Ordering::Relaxed);
-        shared.aof.changed.store(feed.stream().end(), Ordering::Release);
-    }
-    is_new
-}
-
 fn take_directives(shared: &Shared, core: &Core) {
     let config = &core.engine.settings.config;
     let aof = &shared.aof;
     aof.stamps.store(config.aof_timestamp_enabled, Ordering::Relaxed);
-    aof.has_second_copy.store(core.engine.replication.feed.insync.has_second_copy(), Ordering::Relaxed);
-    aof.spared.store(config.no_appendfsync_on_rewrite && is_cut(core), Ordering::Relaxed);
-    let policy = config.appendfsync as u8;
-    if aof.policy.swap(policy, Ordering::Relaxed) != policy {
-        // Wake the file's thread: under the new `appendfsync`, a sync that a client waits for may come later, or
-        // not at all.
+    // A master that was replaced since its disk hangs owes its clients an answer, so that they find the new one.
+    let hangs = core.engine.replication.feed.insync.sickness() == Some(Sickness::DiskHangs);
+    aof.commit.set_abandoned(hangs && !core.engine.is_master());
+    if aof.commit.set_policy(policy(core)) {
         aof.wake();
     }
 }

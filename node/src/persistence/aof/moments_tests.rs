@@ -1,5 +1,6 @@
 //! Tests of the moments between two steps of the file's thread. No thread runs here: each test takes its steps by hand.
 
+use std::io;
 use std::os::fd::OwnedFd;
 use std::task::{Context, Waker};
 
@@ -14,6 +15,8 @@ use crate::cluster::resharding::sync_imports;
 use crate::persistence::load::{Dataset, load_append_only_file, load_dataset};
 use crate::persistence::snapshot_point::{call_off_save, is_cut};
 use crate::testing::Stage;
+
+const POLICIES: [AppendFsync; 3] = [AppendFsync::Always, AppendFsync::EverySec, AppendFsync::No];
 
 struct Node {
     stage: Stage,
@@ -58,9 +61,23 @@ impl Node {
         self.run("PING");
     }
 
-    /// The stream position that a reply would wait for now.
-    fn barrier(&self) -> Option<u64> {
-        wait_for_disk(&self.stage.shared, &self.stage.shared.lock())
+    /// Runs a command, and returns the hold of its reply. Nobody has written the file yet.
+    fn hold(&self, line: &str) -> Option<Hold> {
+        self.stage.run_held(line).1
+    }
+
+    /// Runs a command, and returns whether its reply may leave or has failed, without a step of the file's thread.
+    fn outcome(&self, line: &str) -> Option<bool> {
+        let hold = self.hold(line);
+        self.stage.shared.flush_replicas();
+        hold.map_or(Some(true), |hold| hold.outcome())
+    }
+
+    /// Makes the file one that can be written, but not synced, for as long as the result lives.
+    fn break_syncs(&self) -> io::PipeReader {
+        let (reader, pipe) = io::pipe().expect("a pipe");
+        self.write_to(OwnedFd::from(pipe).into());
+        reader
     }
 
     fn write_to(&self, file: File) {
@@ -92,16 +109,86 @@ fn a_shutdown_right_after_a_cut_keeps_what_was_written_since() {
 }
 
 #[test]
-fn without_syncs_a_reply_behind_a_cut_waits_until_its_write_is_in_the_file() {
-    let mut node = Node::new(AppendFsync::No);
-    node.cut();
-    node.run("INCR n");
-    let place = node.barrier().expect("a kill would lose the write");
+fn with_every_policy_a_reply_behind_a_cut_waits_until_its_write_is_in_the_file() {
+    for policy in POLICIES {
+        let mut node = Node::new(policy);
+        node.cut();
+        let hold = node.hold("INCR n").expect("a kill would lose the write");
+        node.stage.shared.flush_replicas();
+        assert_eq!(hold.outcome(), None, "{policy:?}");
+        node.step();
+        assert_eq!(hold.outcome(), Some(true), "{policy:?}");
+        assert_eq!(node.restarted("GET n"), "$1\r\n1\r\n");
+        assert_eq!(node.outcome("INCR n"), (policy != AppendFsync::Always).then_some(true));
+    }
+}
+
+#[test]
+fn only_replies_that_tell_of_an_unsynced_change_wait() {
+    let mut node = Node::new(AppendFsync::Always);
+    node.run("SET quiet 1");
     node.step();
-    assert!(node.stage.shared.on_disk.reached() >= place);
-    assert_eq!(node.restarted("GET n"), "$1\r\n1\r\n");
-    node.run("INCR n");
-    assert_eq!(node.barrier(), None);
+    node.run("SET busy 1");
+    for line in ["GET busy", "MGET quiet busy", "DBSIZE", "SET other 1"] {
+        assert_eq!(node.outcome(line), None, "{line}");
+    }
+    for line in ["GET quiet", "EXISTS missing", "PING", "INFO", "PUBLISH channel message"] {
+        assert_eq!(node.outcome(line), Some(true), "{line}");
+    }
+    node.step();
+    node.run("PUBLISH channel message");
+    assert_eq!(node.outcome("DBSIZE"), Some(true));
+}
+
+#[test]
+fn a_reply_that_waits_for_a_sync_gets_it_although_the_policy_has_changed() {
+    let mut node = Node::new(AppendFsync::Always);
+    let hold = node.hold("INCR n").expect("it is not synced");
+    node.run("CONFIG SET appendfsync no");
+    assert_eq!(hold.outcome(), None);
+    node.step();
+    assert_eq!(hold.outcome(), Some(true));
+}
+
+#[test]
+fn with_every_policy_a_write_that_fails_is_not_acknowledged_and_the_rest_is_still_read() {
+    for policy in POLICIES {
+        let mut node = Node::new(policy);
+        node.run("SET quiet 1");
+        node.run("SET brief 1 PX 50");
+        node.step();
+        node.break_file();
+        let hold = node.hold("SET lost 1").expect("it is not written");
+        node.step();
+        assert_eq!((hold.outcome(), node.outcome("GET lost")), (Some(false), Some(false)), "{policy:?}");
+        assert!(node.run("INCR n").starts_with("-MISCONF"));
+        while node.run("GET brief") != "$-1\r\n" {}
+        assert_eq!((node.outcome("GET quiet"), node.outcome("GET brief")), (Some(true), Some(true)));
+        node.rewrite();
+        node.step();
+        assert_eq!(node.outcome("GET lost"), Some(true));
+    }
+}
+
+#[test]
+fn with_always_nothing_is_acknowledged_between_a_failed_sync_and_a_new_base() {
+    let mut node = Node::new(AppendFsync::Always);
+    let _pipe = node.break_syncs();
+    let hold = node.hold("INCR n").expect("it is not synced");
+    node.step();
+    node.write_to(tempfile::tempfile().expect("a file"));
+    assert!(
+        !sync_file(&node.stage.shared, false),
+        "a later sync does not write what the failed one has lost"
+    );
+    assert_eq!(hold.outcome(), Some(false));
+    assert!(node.run("INCR n").starts_with("-MISCONF"));
+    node.rewrite();
+    node.step();
+    let hold = node.hold("INCR n").expect("it is not synced");
+    node.step();
+    assert_eq!(hold.outcome(), Some(true));
+    assert_eq!(node.restarted("GET n"), "$1\r\n2\r\n");
 }
 
 #[test]
@@ -110,8 +197,7 @@ fn no_reply_waits_for_a_file_that_was_turned_off() {
     // Create a backlog, so that the stream continues without the append-only file.
     node.run("PSYNC ? -1");
     node.set_appendonly(false);
-    node.run("SET k v");
-    assert_eq!(node.barrier(), None);
+    assert!(node.hold("SET k v").is_none());
 }
 
 #[test]
@@ -155,9 +241,7 @@ fn a_rewrite_leads_away_from_an_increment_that_takes_no_more() {
 #[test]
 fn after_a_failed_sync_a_new_base_lets_clients_write_again() {
     let mut node = Node::new(AppendFsync::EverySec);
-    // A pipe can be written, but not synced.
-    let (_reader, pipe) = io::pipe().expect("a pipe");
-    node.write_to(OwnedFd::from(pipe).into());
+    let _pipe = node.break_syncs();
     node.run("INCR n");
     node.cut();
     node.step();
@@ -171,8 +255,7 @@ fn after_a_failed_sync_a_new_base_lets_clients_write_again() {
 #[test]
 fn after_a_failed_sync_the_rewrite_is_repeated_until_it_succeeds() {
     let node = Node::new(AppendFsync::No);
-    let (_reader, pipe) = io::pipe().expect("a pipe");
-    node.write_to(OwnedFd::from(pipe).into());
+    let _pipe = node.break_syncs();
     node.run("INCR n");
     assert!(sync_imports(&node.stage.shared).is_err());
     node.write_to(tempfile::tempfile().expect("a file"));
@@ -185,8 +268,7 @@ fn after_a_failed_sync_the_rewrite_is_repeated_until_it_succeeds() {
 #[test]
 fn a_sync_that_fails_for_an_import_ends_it_and_has_the_file_rewritten() {
     let mut node = Node::new(AppendFsync::No);
-    let (_reader, pipe) = io::pipe().expect("a pipe");
-    node.write_to(OwnedFd::from(pipe).into());
+    let _pipe = node.break_syncs();
     node.run("INCR n");
     assert!(sync_imports(&node.stage.shared).is_err());
     assert!(node.run("INCR n").starts_with("-MISCONF"));

@@ -86,7 +86,9 @@ fn reread_manifest(shared: &Shared, pass: &mut Pass<'_>) -> Option<(Folder, Grow
     let (file, size) = {
         // After a write that has failed, the file may end within a command.
         let slot = shared.aof.writer.lock();
-        slot.as_ref().filter(|_| !shared.aof.has_failed()).map(|writer| (writer.file(), writer.size()))?
+        slot.as_ref()
+            .filter(|_| !shared.aof.commit.has_failed_write())
+            .map(|writer| (writer.file(), writer.size()))?
     };
     let argument_max = shared.lock().engine.settings.config.proto_max_bulk_len;
     Some((folder.clone(), (file.metadata().ok()?, size), argument_max))
@@ -127,12 +129,7 @@ fn fault_of_commands(
         _ => {}
     }
     // An append waits for a read of its file, as it may for a sync.
-    let announce = |is_reading| {
-        aof.is_being_read.store(is_reading && growing.is_some(), Ordering::Release);
-        if !is_reading && aof.postponed_ms.load(Ordering::Acquire) != 0 {
-            aof.wake();
-        }
-    };
+    let announce = |is_reading| aof.is_being_read.store(is_reading && growing.is_some(), Ordering::Release);
     let mut file =
         SlowFile::open(path)?.announced_to(&announce).take(growing.map_or(u64::MAX, |(_, size)| *size));
     loop {

@@ -121,8 +121,7 @@ fn end(shared: &Shared, mode: FileMode, begun: Instant, result: Result<(), Faile
             }
             warning!("Background AOF rewrite terminated with error: {error}");
             // After a failed sync only a new base makes the file whole, and the node is sick until then.
-            file.rewrite_waits |=
-                file.mode == FileMode::On && shared.aof.suspect.load(Ordering::Acquire) != 0;
+            file.rewrite_waits |= file.mode == FileMode::On && shared.aof.commit.is_suspect();
             if starting {
                 // The first rewrite has failed, and the increment is useless without a base: close it and try again
                 // later.
@@ -195,7 +194,7 @@ fn write_files(
             replace(shared, config, cancel, folder, cut, 0)
         }
         FileMode::On => {
-            if config.appendfsync == AppendFsync::No {
+            if config.appendfsync != AppendFsync::Always {
                 // Replies will wait for the sync at the change of file. Sync now, to leave that sync little to do.
                 sync_file(shared, false);
             }
@@ -358,12 +357,7 @@ impl super::Aof {
         self.other_bytes.store(bytes, Ordering::Relaxed);
         self.figures.size.store(bytes + increment, Ordering::Relaxed);
         self.figures.base_size.store(bytes + increment, Ordering::Relaxed);
-        if self.suspect.load(Ordering::Acquire) <= position {
-            // Any data that a failed sync may have lost are in the base.
-            self.suspect.store(0, Ordering::Release);
-            self.set_error(&self.sync_error, None);
-        }
-        self.is_held(position, offset);
+        self.commit.note_base(position, offset);
         self.wake();
     }
 }

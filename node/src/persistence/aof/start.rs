@@ -12,6 +12,7 @@ use redoubt_persist::aof::{Annotation, Part, RunningSum};
 use redoubt_wire::damaged::drop_cache;
 use redoubt_wire::{notice, warning};
 
+use super::thread::Written;
 use super::{Aof, beginning, follow_file, rewrite, stop_file};
 use crate::clock;
 use crate::persistence::snapshot_point::take_snapshot_point;
@@ -48,7 +49,7 @@ pub(crate) fn suspend_file(shared: &Shared) -> bool {
     let _ = shared.deliver(&mut core);
     drop(core);
     shared.aof.wait_closed();
-    shared.aof.summed.lock().is_some() && !shared.aof.has_gaps()
+    shared.aof.summed.lock().is_some() && !shared.aof.commit.has_gaps()
 }
 
 /// Continues the append-only file, if the configuration asks for one. To be called when the dataset is loaded and
@@ -117,7 +118,7 @@ pub fn open_file_at_start(shared: &Shared) -> Result<(), String> {
     if beginning.place.is_some() {
         writer.begin(beginning);
     }
-    shared.aof.is_held(writer.written(), core.engine.replication.feed.lineage().offset());
+    shared.aof.commit.note_base(writer.written(), core.engine.replication.feed.lineage().offset());
     shared.aof.open(writer, folder.path(), others);
     shared.aof.figures.base_size.store(base, Ordering::Relaxed);
     core.engine.figures.facts.persistence.file.mode = FileMode::On;
@@ -156,38 +157,30 @@ pub fn sync_file(shared: &Shared, ends: bool) -> bool {
         (core.engine.replication.feed.stream().end(), beginning(&core).place.filter(|_| holds_dataset))
     };
     loop {
-        let (file, written, read_place, failed) = {
+        let written = {
             let mut slot = shared.aof.writer.lock();
             let Some(writer) = slot.as_mut() else { return false };
             shared.aof.write(writer);
-            let place = place.filter(|_| writer.written() == end);
-            let mut read_place = writer.read_place();
-            match ends.then(|| writer.close(place)) {
-                Some(Ok(())) => {
-                    read_place = writer.read_place();
-                    shared.aof.mark.advance(writer.written(), read_place);
+            let mut written = Written::by(writer, &shared.aof);
+            if ends {
+                match writer.close(place.filter(|_| writer.written() == end)) {
+                    Ok(()) => {
+                        written = Written::by(writer, &shared.aof);
+                        shared.aof.mark.advance(writer.written(), writer.read_place());
+                    }
+                    Err(error) => warning!("Error writing to the AOF file: {error}"),
                 }
-                Some(Err(error)) => warning!("Error writing to the AOF file: {error}"),
-                None => {}
             }
-            (writer.file(), writer.written(), read_place, shared.aof.has_failed())
+            written
         };
-        let _turn = shared.aof.sync_turn.lock();
-        match file.sync_data() {
-            Ok(()) => {
-                *shared.aof.synced_place.lock() = read_place.filter(|_| !failed);
-                shared.on_disk.raise(written);
-            }
-            Err(error) => {
-                super::thread::sync_failed(shared, &file, written, &error, !ends && shared.aof.is_always());
-                return false;
-            }
+        if !written.sync(shared, false) {
+            return false;
         }
-        if failed || written >= end {
-            return !failed && shared.aof.suspect.load(Ordering::Acquire) == 0;
+        if written.has_failed || written.position >= end {
+            return !written.has_failed && !shared.aof.commit.is_suspect();
         }
         // The rest of the stream belongs in the increment of a rewrite that has just begun.
-        shared.aof.take_switch(&file, written, false);
+        shared.aof.take_switch(&written.file, written.position, false);
     }
 }
 

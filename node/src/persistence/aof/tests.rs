@@ -12,7 +12,8 @@ use crate::testing::Stage;
 
 /// A node with an append-only file in `dir`, as it is when it has started.
 fn node(dir: &Path, change: impl FnOnce(&mut Config)) -> Stage {
-    let mut config = Config { dir: dir.to_path_buf(), appendonly: true, ..Config::default() };
+    let appendfsync = AppendFsync::EverySec;
+    let mut config = Config { dir: dir.to_path_buf(), appendonly: true, appendfsync, ..Config::default() };
     change(&mut config);
     let stage = Stage::new(config);
     start_thread(stage.shared.clone()).expect("there is room for a thread");
@@ -23,6 +24,14 @@ fn node(dir: &Path, change: impl FnOnce(&mut Config)) -> Stage {
 pub(super) fn run(stage: &Stage, line: &str) -> String {
     let reply = stage.run(line);
     stage.shared.flush_replicas();
+    reply
+}
+
+/// Runs a command, and returns when a client would have its reply.
+fn acknowledged(stage: &Stage, line: &str) -> String {
+    let (reply, hold) = stage.run_held(line);
+    stage.shared.flush_replicas();
+    wait_until("the reply may leave", || hold.as_ref().is_none_or(|hold| hold.outcome() == Some(true)));
     reply
 }
 
@@ -54,7 +63,7 @@ pub(super) fn files(stage: &Stage) -> (Vec<String>, String) {
 async fn what_a_client_was_told_is_in_the_file() {
     let dir = tempfile::tempdir().expect("a folder");
     let stage = node(dir.path(), |_| {});
-    assert_eq!(run(&stage, "SET k v"), "+OK\r\n");
+    assert_eq!(acknowledged(&stage, "SET k v"), "+OK\r\n");
     let (names, text) = files(&stage);
     assert_eq!(names, ["appendonly.aof.1.base.rdb", "appendonly.aof.1.incr.aof"]);
     assert_eq!(text, "*2 $6 SELECT $1 0 *3 $3 SET $1 k $1 v ");
@@ -70,25 +79,11 @@ async fn what_a_client_was_told_is_in_the_file() {
 async fn with_always_a_reply_waits_for_the_disk() {
     let dir = tempfile::tempdir().expect("a folder");
     let stage = node(dir.path(), |config| config.appendfsync = AppendFsync::Always);
-    run(&stage, "SET k v");
-    let shared = &stage.shared;
-    let end = shared.lock().engine.replication.feed.stream().end();
-    wait_until("it is synced", || shared.on_disk.reached() == end);
-    let waits = wait_for_disk(shared, &shared.lock());
-    assert_eq!(waits, None, "all is on disk");
+    acknowledged(&stage, "SET k v");
+    let end = stage.shared.lock().engine.replication.feed.stream().end();
+    assert_eq!(stage.shared.aof.commit.synced(), end);
     assert!(files(&stage).1.ends_with("SET $1 k $1 v "));
-    let mut core = shared.lock();
-    let client = core.engine.connect("c", "s", -1, 0);
-    let mut reply = redoubt_wire::resp::reply::Reply::new(redoubt_wire::resp::reply::Protocol::Resp2);
-    core.engine.begin(client, 1).expect("it is connected").execute(&[b"INCR", b"n"], &mut reply);
-    let delivered = shared.deliver(&mut core);
-    let (end, synced) = (core.engine.replication.feed.stream().end(), shared.on_disk.reached());
-    drop(core);
-    assert!(delivered.fed);
-    assert_eq!(delivered.on_disk_at, Some(end));
-    assert!(synced < end, "nobody has told the thread yet");
-    shared.flush_replicas();
-    wait_until("it is synced", || shared.on_disk.reached() == end);
+    assert!(stage.run_held("DBSIZE").1.is_none(), "all is on disk");
 }
 
 #[tokio::test]
@@ -105,7 +100,7 @@ async fn a_rewrite_leaves_a_new_base_and_what_came_after_its_cut() {
         run(&stage, &format!("SET late {writes}"));
         !is_cut(&stage.shared.lock())
     });
-    run(&stage, "SET last 1");
+    acknowledged(&stage, "SET last 1");
     let (names, text) = files(&stage);
     assert_eq!(names, ["appendonly.aof.2.base.rdb", "appendonly.aof.2.incr.aof"]);
     assert!(
@@ -128,7 +123,7 @@ async fn the_file_is_turned_on_and_off_while_the_node_runs() {
         stage.shared.lock().engine.settings.config.appendonly = true;
         run(&stage, "SET while 1");
         wait_until("it is in force", || mode(&stage) == FileMode::On);
-        run(&stage, &format!("SET round {round}"));
+        acknowledged(&stage, &format!("SET round {round}"));
         let (names, text) = files(&stage);
         assert_eq!(names[0], format!("appendonly.aof.{round}.base.rdb"));
         assert!(text.ends_with(&format!("SET $5 round $1 {round} ")), "{text}");
@@ -180,7 +175,7 @@ async fn a_disk_that_is_full_refuses_writes_until_it_has_room() {
     let dir = tempfile::tempdir().expect("a folder");
     let stage = node(dir.path(), |_| {});
     let refusal = || stage.shared.lock().engine.figures.facts.persistence.file.refusal();
-    run(&stage, "SET a 1");
+    acknowledged(&stage, "SET a 1");
     // Make the file unwritable by opening it read-only.
     let good = {
         let mut slot = stage.shared.aof.writer.lock();
@@ -189,6 +184,7 @@ async fn a_disk_that_is_full_refuses_writes_until_it_has_room() {
         writer.exchange_file(Arc::new(File::open(path).expect("it is there")))
     };
     run(&stage, "SET b 1");
+    wait_until("the write fails", || refusal().is_some());
     assert_eq!(refusal().as_deref(), Some("MISCONF Errors writing to the AOF file: Bad file descriptor"));
     assert!(run(&stage, "INFO persistence").contains("aof_last_write_status:err\r\n"));
     stage.shared.aof.writer.lock().as_mut().expect("it is open").exchange_file(good);

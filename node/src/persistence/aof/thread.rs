@@ -1,26 +1,27 @@
 //! The thread that brings the append-only file to disk.
 
 use std::fs::File;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
 use std::thread::{self, park, park_timeout};
 use std::time::{Duration, Instant};
 
 use redoubt_engine::config::AppendFsync;
 use redoubt_persist::aof::writer::{At, IncrementWriter};
 use redoubt_wire::damaged::drop_cache;
-use redoubt_wire::{log, warning};
+use redoubt_wire::{notice, warning};
 
-use super::{Aof, FileSwitch, rewrite};
+use super::{Aof, FileSwitch, flush, rewrite, tell_link};
 use crate::fault::Vital;
 use crate::persistence::damage;
-use crate::persistence::leftovers::remove_files;
 use crate::shared::Shared;
 
-/// The interval at which the file is synced with `appendfsync everysec`, and a failed write is retried.
+/// The interval at which the file is synced with `appendfsync everysec`, and a failed write or sync is retried.
 const SECOND: Duration = Duration::from_secs(1);
 /// The longest time that the next sync waits for the clients that the last one has released.
 const LONGEST_GATHERING: Duration = Duration::from_millis(4);
+/// A sync that takes this long counts in `aof_delayed_fsync`, unless replies wait for it.
+const SLOW_SYNC: Duration = Duration::from_secs(2);
 
 /// Starts the append-only file's threads. They do nothing until a file is written.
 ///
@@ -28,7 +29,7 @@ const LONGEST_GATHERING: Duration = Duration::from_millis(4);
 /// The system cannot create the thread.
 pub fn start(shared: Arc<Shared>) -> std::io::Result<()> {
     let (of_thread, of_relay) = (shared.clone(), shared.clone());
-    let relay = thread::Builder::new().name("aof-relay".into()).spawn(move || of_relay.aof.run_relay())?;
+    let relay = thread::Builder::new().name("aof-relay".into()).spawn(move || flush::run_relay(&of_relay))?;
     let handle = thread::Builder::new().name("aof".into()).spawn(move || run(&of_thread))?;
     // The threads are started only once, so storing their handles cannot fail.
     let _ = shared.aof.relay.set(relay.thread().clone());
@@ -53,152 +54,156 @@ fn run(shared: &Arc<Shared>) {
 }
 
 pub(super) struct State {
-    /// The position in the stream up to which the file was synced.
+    /// The position in the stream up to which the file was synced, or a sync has failed.
     synced: u64,
     last_sync: Instant,
+    /// The file and its size at the last sync; `None` if that has failed.
+    on_disk: Option<(Weak<File>, u64)>,
 }
 
 impl State {
     pub(super) fn new() -> State {
-        State { synced: 0, last_sync: Instant::now() }
-    }
-
-    /// Whether a client in WAITAOF waits for more than has been synced.
-    fn is_wanted(&self, aof: &Aof) -> bool {
-        aof.wanted.load(Ordering::Acquire) > self.synced
+        State { synced: 0, last_sync: Instant::now(), on_disk: Some((Weak::new(), 0)) }
     }
 
     /// Writes and syncs whatever is due. Returns the time until there is more to do, unless the thread is woken before.
     pub(super) fn round(&mut self, shared: &Shared) -> Option<Duration> {
-        let aof = &shared.aof;
-        let (file, written, (place, read_place), failed, end) = {
+        let (aof, commit) = (&shared.aof, &shared.aof.commit);
+        let written = {
             let mut slot = aof.writer.lock();
             let writer = slot.as_mut()?;
             aof.write(writer);
             // While `unsynced` is set the thread wakes by itself, and no write needs to wake it.
             aof.unsynced.store(writer.written() > self.synced, Ordering::Release);
-            (
-                writer.file(),
-                writer.written(),
-                (writer.place(), writer.read_place()),
-                aof.has_failed(),
-                writer.end(),
-            )
+            Written::by(writer, aof)
         };
-        let always = aof.is_always();
-        if failed && always {
-            die(
-                shared,
-                "Can't recover from AOF write error when the AOF fsync policy is 'always'. Exiting...",
-            );
-        }
-        if failed {
+        if written.has_failed {
             // The disk may be full of spare copies.
             damage::trim(shared);
         }
-        let at_switch = aof.is_at_switch(written, failed);
-        let spared = aof.spared.load(Ordering::Relaxed);
-        let each_second = aof.policy.load(Ordering::Relaxed) == AppendFsync::EverySec as u8;
-        let is_awaited = aof.is_awaited();
-        // Syncs that came between a failed one and the new base have not counted.
-        let is_uncounted =
-            is_awaited && !aof.has_gaps() && written > aof.figures.synced.load(Ordering::Acquire);
-        let is_new = written > self.synced || is_uncounted;
-        let is_time = self.is_wanted(aof) || self.last_sync.elapsed() >= SECOND;
-        let due = is_awaited || (!spared && (always || (each_second && is_time)));
-        if !always || spared {
-            // Unless every write is synced, written data count as durable. After a failed write nobody waits for the
-            // disk: the next writes are refused.
-            shared.on_disk.raise(if failed { end } else { written });
+        if !commit.syncs_at_once() {
+            tell_link(shared);
         }
-        if (is_new && due) || at_switch {
-            let _turn = aof.sync_turn.lock();
-            self.last_sync = Instant::now();
-            aof.figures.syncing.store(true, Ordering::Release);
-            let result = aof.syncs.during(|| file.sync_data());
-            aof.figures.syncing.store(false, Ordering::Release);
-            if always || is_awaited {
-                let ms = self.last_sync.elapsed().as_millis() as u64;
-                aof.figures.longest_sync_ms.fetch_max(ms, Ordering::Relaxed);
-            }
-            match result {
-                Ok(()) => {
-                    // After a failed write the writer's place is ahead of the file.
-                    *aof.synced_place.lock() = read_place.filter(|_| !failed);
-                    synced(shared, written, place, self.last_sync.elapsed());
-                }
-                Err(error) => sync_failed(shared, &file, written, &error, always),
-            }
-            if self.is_wanted(aof) {
-                // A replica tells its master of the sync.
-                shared.replication.notify_one();
-            }
-            self.synced = written;
+        let at_switch = aof.is_at_switch(written.position, written.has_failed);
+        // Syncs that came between a failed one and the new base have not counted.
+        let is_uncounted = !commit.has_gaps() && written.position > commit.synced();
+        let is_new = written.position > self.synced || is_uncounted;
+        let is_awaited = commit.syncs_at_once() || commit.wants_more_than(commit.synced());
+        let is_periodic = is_awaited || commit.has_policy(AppendFsync::EverySec);
+        let is_prompt = is_awaited && !commit.is_suspect();
+        if at_switch || (is_new && (is_prompt || (is_periodic && self.last_sync.elapsed() >= SECOND))) {
+            self.sync(shared, &written);
         }
         if at_switch {
-            aof.take_switch(&file, written, failed);
+            aof.take_switch(&written.file, written.position, written.has_failed);
             return Some(Duration::ZERO);
         }
-        if aof.postponed_ms.load(Ordering::Acquire) != 0 {
-            return Some(Duration::ZERO);
-        }
-        if failed || (spared && is_new) {
+        if written.has_failed {
             return Some(SECOND);
         }
-        (each_second && is_new).then(|| SECOND.saturating_sub(self.last_sync.elapsed()))
+        (is_periodic && is_new).then(|| SECOND.saturating_sub(self.last_sync.elapsed()))
+    }
+
+    fn sync(&mut self, shared: &Shared, written: &Written) {
+        let present = (Arc::downgrade(&written.file), written.bytes);
+        let is_unchanged =
+            self.on_disk.as_ref().is_some_and(|(file, bytes)| file.ptr_eq(&present.0) && *bytes == present.1);
+        (self.synced, self.last_sync) = (written.position, Instant::now());
+        if is_unchanged {
+            // The stream has grown only by heartbeats and messages.
+            if written.note_sync(shared) {
+                shared.aof.commit.release_synced(written.position, Duration::ZERO);
+            }
+        } else {
+            self.on_disk = written.sync(shared, true).then_some(present);
+        }
     }
 }
 
-/// Records that the file is on disk up to position `written`, after a sync of duration `took`.
-fn synced(shared: &Shared, written: u64, place: Option<At>, took: Duration) {
-    let aof = &shared.aof;
-    if aof.sync_error.load(Ordering::Relaxed) != 0 {
-        aof.set_error(&aof.sync_error, None);
-    }
-    if aof.suspect.load(Ordering::Acquire) == 0 {
-        aof.is_held(written, place.map_or(0, |(_, offset)| offset));
-    }
-    shared.acknowledged.notify_waiters();
-    if aof.wakes_link.load(Ordering::Acquire) {
-        shared.replication.notify_one();
-    }
-    shared.on_disk.raise_and_gather(written, LONGEST_GATHERING.min(2 * took));
+/// The state of the file after a write, which a sync then brings to disk.
+pub(super) struct Written {
+    pub file: Arc<File>,
+    bytes: u64,
+    /// The position in the stream up to which the file has everything.
+    pub position: u64,
+    pub has_failed: bool,
+    /// The replication offset at that position, or 0, and the place at which a reader of the file arrives. After a failed
+    /// write neither is known, since the writer is ahead of the file.
+    places: Option<(u64, Option<At>)>,
 }
 
-/// Handles a failed sync of `file` up to position `written`. The system reports that once, and no later sync writes those pages:
-/// only a new base makes the file whole. It `is_fatal` if replies wait for the sync.
-pub(super) fn sync_failed(
-    shared: &Shared,
-    file: &File,
-    written: u64,
-    error: &std::io::Error,
-    is_fatal: bool,
-) {
-    // The next start has to know, since the cache still shows those pages. If it cannot be told, it gets to see the
-    // disk, where the checksums find what is missing.
-    if !shared.aof.writer.lock().as_mut().is_some_and(IncrementWriter::note_failed_sync) {
-        drop_cache(file);
+impl Written {
+    pub fn by(writer: &IncrementWriter, aof: &Aof) -> Written {
+        let has_failed = aof.commit.has_failed_write();
+        let places = (writer.place().map_or(0, |(_, offset)| offset), writer.read_place());
+        Written {
+            file: writer.file(),
+            bytes: writer.size(),
+            position: writer.written(),
+            has_failed,
+            places: (!has_failed).then_some(places),
+        }
     }
-    if is_fatal {
-        let text = format!(
-            "Can't persist AOF for fsync error when the AOF fsync policy is 'always': {error}. Exiting..."
+
+    /// Syncs the file, and lets go what has waited for that. If it `gathers`, it then waits a moment for the next commands
+    /// of those clients. Blocks. Returns whether the sync has succeeded.
+    pub fn sync(&self, shared: &Shared, gathers: bool) -> bool {
+        let (aof, figures) = (&shared.aof, &shared.aof.figures);
+        let turn = aof.sync_turn.lock();
+        let began = Instant::now();
+        figures.syncing.store(true, Ordering::Release);
+        let result = aof.syncs.during(|| self.file.sync_data());
+        figures.syncing.store(false, Ordering::Release);
+        let took = began.elapsed();
+        if aof.commit.syncs_at_once() {
+            figures.longest_sync_ms.fetch_max(took.as_millis() as u64, Ordering::Relaxed);
+        } else if took >= SLOW_SYNC {
+            figures.delayed.fetch_add(1, Ordering::Relaxed);
+            notice!(
+                "Asynchronous AOF fsync is taking too long (disk is busy?). Writing the AOF buffer without waiting for fsync to complete, this may slow down Redis."
+            );
+        }
+        if let Err(error) = result {
+            self.note_failed_sync(shared, &error);
+            return false;
+        }
+        let counts = self.note_sync(shared);
+        drop(turn);
+        if counts {
+            let gathering = if gathers { LONGEST_GATHERING.min(2 * took) } else { Duration::ZERO };
+            aof.commit.release_synced(self.position, gathering);
+        }
+        true
+    }
+
+    /// Records that the file is on disk. Returns whether that counts, which it does not after a failed sync.
+    fn note_sync(&self, shared: &Shared) -> bool {
+        let commit = &shared.aof.commit;
+        let is_asked_for = shared.aof.asked_for.load(Ordering::Acquire) > commit.synced();
+        *shared.aof.synced_place.lock() = self.places.and_then(|(_, read_place)| read_place);
+        let counts = commit.note_sync(self.position, self.places.map(|(offset, _)| offset));
+        shared.acknowledged.notify_waiters();
+        if is_asked_for {
+            // A replica tells its master of the sync, for a client in WAITAOF.
+            shared.replication.notify_one();
+        } else {
+            tell_link(shared);
+        }
+        counts
+    }
+
+    fn note_failed_sync(&self, shared: &Shared, error: &std::io::Error) {
+        // The next start has to know, since the cache still shows the pages that were not written. If it cannot be told,
+        // it gets to see the disk, where the checksums find what is missing.
+        if !shared.aof.writer.lock().as_mut().is_some_and(IncrementWriter::note_failed_sync) {
+            drop_cache(&self.file);
+        }
+        warning!(
+            "Fail to fsync the AOF file: {error}. What it held back may be lost, so the file will be rewritten."
         );
-        die(shared, &text);
+        shared.aof.commit.note_failed_sync(self.position, error);
+        shared.visit().engine.figures.facts.persistence.file.rewrite_waits = true;
     }
-    warning!(
-        "Fail to fsync the AOF file: {error}. What it held back may be lost, so the file will be rewritten."
-    );
-    shared.aof.suspect.fetch_max(written, Ordering::AcqRel);
-    shared.aof.set_error(&shared.aof.sync_error, Some(error));
-    shared.visit().engine.figures.facts.persistence.file.rewrite_waits = true;
-}
-
-/// Ends the process, since it can't keep its promise of durability.
-fn die(shared: &Shared, why: &str) -> ! {
-    warning!("{why}");
-    shared.service.stopping();
-    remove_files(shared);
-    log::exit(1);
 }
 
 impl Aof {
@@ -244,7 +249,7 @@ impl Aof {
                 writer.skip_to(written);
                 writer.change_file(file, beginning);
             }
-            (Some((_, FileSwitch::End)), writer) => {
+            (Some((end, FileSwitch::End)), writer) => {
                 if let (Some(sum), Ok(found)) = (writer.and_then(|writer| writer.sum()), file.metadata())
                     && !failed
                 {
@@ -254,8 +259,7 @@ impl Aof {
                 let _ = file.unlock();
                 *slot = None;
                 self.open.store(false, Ordering::Release);
-                self.set_error(&self.write_error, None);
-                self.set_error(&self.sync_error, None);
+                self.commit.note_closed(end);
                 self.closed.notify_all();
             }
             _ => {}

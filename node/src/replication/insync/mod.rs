@@ -1,7 +1,7 @@
 //! Drives the node's part in the in-sync set (crate `redoubt-insync`), after each batch and under the engine's lock.
 //!
 //! ```text
-//! client    SET k v            the gate notes that the batch saw keys; `take_hold` gives its reply a place, 729
+//! client    SET k v            the gate notes that the batch saw keys; `hold_for_set` gives its reply a place, 729
 //! replica   … COPY b:729       `settle_insync`: the machine says Kept(729), and the term wakes the client's connection
 //! client    +OK                had the term ended first, the reply would be UNCOMMITTED (`buffers/replies.rs`)
 //! ```
@@ -29,7 +29,7 @@ use redoubt_wire::{notice, warning};
 use tokio::sync::Notify;
 
 use crate::buffers::hold::{Hold, Term};
-use crate::persistence::aof::{Aof, fsynced, is_filed};
+use crate::persistence::aof::{Aof, committed_offset, is_filed, synced_offset};
 use crate::persistence::reread::{Pass, SmallFiles};
 use crate::shared::{Core, Shared};
 
@@ -49,6 +49,13 @@ pub struct InSync {
     awaits_disk: bool,
     /// The notes about the files of the present copy.
     recorder: Recorder,
+}
+
+impl InSync {
+    /// Whether the disk has all that the node has acknowledged, and will have from now on.
+    fn is_on_disk(&self, aof: &Aof) -> bool {
+        self.durable_from.is_some_and(|from| aof.commit.synced() >= from)
+    }
 }
 
 /// Rereads `dump.rdb.insync`, whose writer changes when the node's folder does.
@@ -100,7 +107,7 @@ pub(crate) fn settle_insync(shared: &Shared, core: &mut Core) -> bool {
                 let now_ms = engine.monotonic_ms();
                 engine.replication.feed.append_beat(now_ms, beat, crate::clock::unix_ms().unsigned_abs());
                 engine.settle_stream();
-                report_disk(core);
+                report_disk(core, &shared.aof);
                 update_insync(shared, core);
                 fed = true;
             }
@@ -139,9 +146,10 @@ fn update_insync(shared: &Shared, core: &mut Core) {
         remember_insync(core, &shared.aof, &shared.replication);
     }
     let feed = &core.engine.replication.feed;
-    let acknowledges_syncs = core.insync.durable_from.is_some() && !core.engine.is_master();
-    shared.aof.wakes_link.store(acknowledges_syncs || feed.insync.syncs(), Ordering::Release);
-    shared.aof.set_awaited(feed.insync.syncs(), feed.stream().end());
+    let sends_receipts = feed.insync.is_on() && !core.engine.is_master();
+    let wakes_link = sends_receipts || feed.insync.syncs() || !core.insync.doubts.is_empty();
+    shared.aof.wakes_link.store(wakes_link, Ordering::Release);
+    shared.aof.set_awaited(feed.insync.syncs());
 }
 
 /// Restores the in-sync state after the node has loaded its files.
@@ -150,8 +158,7 @@ pub(crate) fn resume_insync(shared: &Shared, recalled: Recalled) {
     let mut core = shared.lock();
     recall_insync(&mut core, recalled);
     remember_insync(&mut core, &shared.aof, &shared.replication);
-    let feed = &core.engine.replication.feed;
-    shared.aof.set_awaited(feed.insync.syncs(), feed.stream().end());
+    shared.aof.set_awaited(core.engine.replication.feed.insync.syncs());
 }
 
 /// Writes the final in-sync state at exit. The data are in the append-only file if that is `synced`, and in the
@@ -163,9 +170,10 @@ pub(crate) fn leave_insync(shared: &Shared, synced: bool, saved: bool) {
     core.insync.recorder.hurry();
     note_past(&mut core, &shared.aof);
     let (config, insync) = (&core.engine.settings.config, &core.engine.replication.feed.insync);
-    // A master that was alone has acknowledged nothing that its file lacks, so a full disk costs it no copy.
+    // A node with a claim has acknowledged nothing that its file lacks, so a full disk costs it no copy.
+    let has_claim = insync.wants_claim() || core.insync.is_on_disk(&shared.aof);
     // An exact claim would hide an unconfirmed reboot from the next start.
-    let stays_true = is_filed(&core) && if synced { insync.has_rebooted() } else { insync.wants_claim() };
+    let stays_true = is_filed(&core) && if synced { insync.has_rebooted() } else { has_claim };
     let holder = if stays_true {
         Some(Holder::AppendOnly)
     } else if synced && is_filed(&core) {
@@ -175,30 +183,17 @@ pub(crate) fn leave_insync(shared: &Shared, synced: bool, saved: bool) {
     };
     let claim = holder.filter(|_| insync.is_on()).map(|holder| (insync.copy(), holder));
     file.set_now(config, Memory { terms: insync.terms(), claim, past: core.insync.recorder.past().cloned() });
-    if !stays_true {
+    // The mark, too, stays true on a disk that takes no more.
+    if !stays_true && (synced || shared.aof.commit.is_suspect()) {
         shared.aof.mark.erase();
     }
 }
 
-/// The hold for an answer about keys that was made outside of a batch, and is complete now.
-pub(crate) fn hold_late_answer(shared: &Shared) -> Option<Hold> {
-    let mut core = shared.lock();
-    core.engine.running.saw_keys = true;
-    core.engine.changes.see_all();
-    let hold = shared.deliver(&mut core).hold;
-    drop(core);
-    shared.flush_replicas();
-    hold
-}
-
-/// Takes the hold that the replies and messages of the finished batch must wait for.
+/// The hold with which the replies and messages of the finished batch wait for the set. They tell of no change after the
+/// offset `changed_at`, if that is known.
 #[inline]
-pub(crate) fn take_hold(core: &mut Core) -> Option<Hold> {
+pub(crate) fn hold_for_set(core: &mut Core, changed_at: Option<u64>) -> Hold {
     let engine = &mut core.engine;
-    let changed_at = engine.changes.take_seen();
-    if !std::mem::take(&mut engine.running.saw_keys) {
-        return None;
-    }
     let (now_ms, end, insync) =
         ((engine.driver.boot_ms)(), engine.effects.offset(), &mut engine.replication.feed.insync);
     let place = match changed_at {
@@ -210,19 +205,17 @@ pub(crate) fn take_hold(core: &mut Core) -> Option<Hold> {
         let over = Arc::new(Term::default());
         over.prompt.end();
         over.late.end();
-        return Some(over.hold(place));
+        return over.hold(place);
     }
-    Some(core.insync.term.hold(place))
+    core.insync.term.hold(place)
 }
 
 /// The receipt for the writes that this replica can vouch for. One that must not become the master, or may differ
 /// from it, vouches for nothing.
-pub(crate) fn receipt(core: &Core) -> Option<Receipt> {
+pub(crate) fn receipt(core: &Core, aof: &Aof) -> Option<Receipt> {
     let (config, replication) = (&core.engine.settings.config, &core.engine.replication);
     let mut receipt = replication.feed.insync.receipt(replication.feed.lineage().offset())?;
-    if core.insync.durable_from.is_some() {
-        receipt.offset = receipt.offset.min(fsynced(core).unwrap_or(0));
-    }
+    receipt.offset = receipt.offset.min(committed_offset(core, aof).unwrap_or(u64::MAX));
     let may_take_over = if config.cluster_enabled {
         !config.cluster_replica_no_failover
     } else {
@@ -259,8 +252,8 @@ fn note_past(core: &mut Core, aof: &Aof) {
     let is_synced = is_filed && engine.settings.config.appendfsync != AppendFsync::No;
     let files = Files {
         is_loading: engine.dataset.loading != Loading::No,
-        is_sound: is_filed && !aof.has_gaps() && sickness != Some(Sickness::DiskHangs),
-        synced_offset: is_synced.then(|| synced_offset(core)),
+        is_sound: is_filed && !aof.commit.has_gaps() && sickness != Some(Sickness::DiskHangs),
+        synced_offset: is_synced.then(|| synced_offset(core, aof)),
         // Asking takes the writer's lock, so ask only while the answer matters.
         has_notes: core.insync.recorder.unsynced_from().is_some()
             && core.insync.file.as_ref().is_some_and(|file| !file.is_behind()),
@@ -273,19 +266,9 @@ fn note_past(core: &mut Core, aof: &Aof) {
     }
 }
 
-/// The offset up to which the append-only file has every change on disk.
-fn synced_offset(core: &Core) -> u64 {
-    let feed = &core.engine.replication.feed;
-    let end = feed.lineage().offset();
-    let position = core.engine.figures.facts.persistence.file.figures.synced.load(Ordering::Acquire);
-    // Positions and offsets grow alike. Heartbeats and messages behind the last change need no sync.
-    let reached = end.saturating_sub(feed.stream().end().saturating_sub(position));
-    if reached >= feed.lineage().changed_at() { end } else { reached }
-}
-
 /// Tells the state machine how far the append-only file is synced, if that may stand in for a replica. Returns
 /// whether it may.
-pub(super) fn report_disk(core: &mut Core) -> bool {
+pub(super) fn report_disk(core: &mut Core, aof: &Aof) -> bool {
     let (config, feed) = (&core.engine.settings.config, &core.engine.replication.feed);
     let stands_in = config.sync_when_alone
         && !syncs_each_write(config)
@@ -293,9 +276,8 @@ pub(super) fn report_disk(core: &mut Core) -> bool {
         && feed.insync.terms().settings.replies_wait();
     let end = feed.lineage().offset();
     let file = core.insync.file.as_ref().filter(|_| stands_in);
-    let disk = file.map(|file| Disk { synced: synced_offset(core), claim: file.state_of_claim() });
-    let awaited_sync = (syncs_each_write(config) && is_filed(core)).then(|| synced_offset(core));
-    let limit = awaited_sync.into_iter().chain(core.insync.recorder.unsynced_from()).min();
+    let disk = file.map(|file| Disk { synced: synced_offset(core, aof), claim: file.state_of_claim() });
+    let limit = committed_offset(core, aof).into_iter().chain(core.insync.recorder.unsynced_from()).min();
     core.engine.replication.feed.insync.set_awaited_sync(limit);
     core.engine.replication.feed.insync.set_disk(disk, end);
     disk.is_some()
@@ -307,14 +289,15 @@ fn remember_insync(core: &mut Core, aof: &Aof, waiter: &Arc<Notify>) {
         return;
     }
     note_past(core, aof);
-    let (is_filed, disk_stands_in) = (is_filed(core), report_disk(core));
-    let InSync { file: Some(file), durable_from, admitted, recorder, .. } = &mut core.insync else { return };
+    let (is_filed, disk_stands_in) = (is_filed(core), report_disk(core, aof));
     let (config, feed) = (&core.engine.settings.config, &mut core.engine.replication.feed);
     let facts = &core.engine.figures.facts.persistence.file;
     let is_filed = is_filed && feed.insync.is_on();
     let is_durable = is_filed && syncs_each_write(config);
-    *durable_from = is_durable.then(|| durable_from.unwrap_or_else(|| feed.stream().end()));
-    let has_all = durable_from.is_some_and(|from| facts.figures.synced.load(Ordering::Acquire) >= from);
+    core.insync.durable_from =
+        is_durable.then(|| core.insync.durable_from.unwrap_or_else(|| feed.stream().end()));
+    let has_all = core.insync.is_on_disk(aof);
+    let InSync { file: Some(file), admitted, recorder, .. } = &mut core.insync else { return };
     let claim = has_all.then_some((feed.insync.copy(), Holder::AppendOnly));
     let is_true = if disk_stands_in
         && file.set_claim_soon(config, feed.insync.copy(), feed.insync.wants_claim(), waiter)
@@ -343,6 +326,6 @@ fn remember_insync(core: &mut Core, aof: &Aof, waiter: &Arc<Notify>) {
     }
     core.insync.awaits_disk = awaits_disk;
     if disk_stands_in {
-        report_disk(core);
+        report_disk(core, aof);
     }
 }

@@ -1,7 +1,7 @@
 //! The mark: the proof that the append-only file of a killed process has all that its copy has acknowledged.
 //!
-//! The kernel keeps what a killed process wrote, synced or not. So a node that writes before it acknowledges
-//! (`flush.rs`) may go on as the same copy, unless the machine has crashed or somebody has changed the file. The mark
+//! The kernel keeps what a killed process wrote, synced or not. A node writes before it acknowledges
+//! (`commit.rs`), so it may go on as the same copy, unless the machine has crashed or somebody has changed the file. The mark
 //! rules out both. It lies in `runtime-dir`, holds for one boot and one folder, and names the copy and the place in the
 //! replication history that the file had reached before the last acknowledgement.
 //!
@@ -10,9 +10,6 @@
 //! the mark is stored                    copy a, offset 729
 //! the reply or the receipt leaves
 //! ```
-//!
-//! A node that acknowledges a change which the file does not take first makes the mark *run ahead*: it then proves
-//! nothing until the file has caught up.
 
 mod page;
 #[cfg(test)]
@@ -27,7 +24,7 @@ use std::time::Duration;
 use std::{fs, io};
 
 use page::{Page, Words};
-use parking_lot::{Condvar, Mutex};
+use parking_lot::Mutex;
 use redoubt_engine::config::Config;
 use redoubt_insync::CopyId;
 use redoubt_insync::start::{Place, Proof};
@@ -45,17 +42,14 @@ const FORMAT: u32 = 1;
 #[derive(Debug, Default)]
 pub struct Mark {
     file: Option<(Page, PathBuf)>,
-    /// The mark speaks for the node's present copy, so acknowledgements have to keep it true.
+    /// The mark speaks for the node's present copy.
     is_in_use: AtomicBool,
-    /// The stream position up to which changes may be acknowledged: the file has them, or the mark has run ahead.
-    covered: AtomicU64,
     /// The checksum that ties the mark to this boot and folder.
     origin: AtomicU64,
     /// The mark is not tied yet, so that the next start learns of the reboot too.
     is_untied: AtomicBool,
-    /// Held while the place or `covered` changes.
-    moving: Mutex<()>,
-    moved: Condvar,
+    /// The stream position from which on the file's place is one of the present copy. Locked while the place changes.
+    placed_from: Mutex<u64>,
 }
 
 impl Mark {
@@ -132,8 +126,12 @@ impl Mark {
         let id = copy.map_or(0, |copy| copy.0);
         if words.copy.load(SeqCst) != id {
             words.copy.store(0, SeqCst);
-            // The copy may have acknowledged changes that are not written yet.
-            self.run_ahead(end);
+            // The place may be that of a former copy, until the file has caught up.
+            let mut placed_from = self.placed_from.lock();
+            if *placed_from < end {
+                words.history.store(0, SeqCst);
+                *placed_from = end;
+            }
             words.copy.store(id, SeqCst);
         }
         if self.is_in_use() != copy.is_some() {
@@ -150,7 +148,7 @@ impl Mark {
 
     /// Makes the mark tell no place, before the file goes back to an earlier one.
     pub fn forget_place(&self) {
-        let _moving = self.moving.lock();
+        let _moving = self.placed_from.lock();
         self.words().inspect(|words| words.history.store(0, SeqCst));
     }
 
@@ -158,22 +156,11 @@ impl Mark {
         self.is_in_use.load(SeqCst)
     }
 
-    /// Whether the changes up to the stream position `end` may be acknowledged.
-    pub(super) fn covers(&self, end: u64) -> bool {
-        self.covered.load(SeqCst) >= end
-    }
-
-    /// Waits for [`Mark::covers`], for `limit` at most, and returns it.
-    pub(super) fn waits_to_cover(&self, end: u64, limit: Duration) -> bool {
-        self.moved.wait_while_for(&mut self.moving.lock(), |()| !self.covers(end), limit);
-        self.covers(end)
-    }
-
     /// Records that the file has the stream up to the position `written`, and that a reader of it arrives at `place`.
     pub(super) fn advance(&self, written: u64, place: Option<At>) {
         let Some(words) = self.words() else { return };
-        let _moving = self.moving.lock();
-        if written < self.covered.load(SeqCst) {
+        let mut placed_from = self.placed_from.lock();
+        if written < *placed_from {
             return;
         }
         let (history, offset) = place.map_or((0, 0), |(replid, offset)| (history_number(replid), offset));
@@ -186,19 +173,7 @@ impl Mark {
         if is_renamed {
             words.history.store(history, SeqCst);
         }
-        self.covered.store(written, SeqCst);
-        self.moved.notify_all();
-    }
-
-    /// Lets changes up to the stream position `end` be acknowledged although the file lacks them.
-    pub(super) fn run_ahead(&self, end: u64) {
-        let Some(words) = self.words() else { return };
-        let _moving = self.moving.lock();
-        if !self.covers(end) {
-            words.history.store(0, SeqCst);
-            self.covered.store(end, SeqCst);
-            self.moved.notify_all();
-        }
+        *placed_from = written;
     }
 }
 

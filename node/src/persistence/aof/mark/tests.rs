@@ -58,12 +58,11 @@ fn only_a_file_that_reaches_the_mark_holds_the_copy() {
 }
 
 #[test]
-fn a_mark_that_has_run_ahead_proves_nothing_until_the_file_has_caught_up() {
+fn a_mark_that_begins_to_speak_for_a_copy_proves_nothing_until_the_file_has_caught_up() {
     for (written, is_same) in [(119, false), (120, true)] {
         let (_dir, config, mark) = running();
-        assert!(!mark.covers(120));
-        mark.run_ahead(120);
-        assert!(mark.covers(120));
+        mark.speak_for(None, 100);
+        mark.speak_for(Some(COPY), 120);
         mark.advance(written, at(b'a', 600 + written));
         assert_eq!(copy_at(&config, at(b'a', 600 + written)).is_some(), is_same);
     }
