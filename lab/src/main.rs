@@ -104,6 +104,10 @@ enum BenchVerb {
     ///
     /// All run with the same files, as far as they know the directives: TLS, passwords and append-only files.
     Throughput(cli::bench_throughput::ThroughputArgs),
+    /// What a sync before the reply costs, beside peers with a sync and WAIT, and without them.
+    ///
+    /// All run with the files of `redoubtctl init`, once with `appendfsync always` and once with `everysec`.
+    Durable(cli::bench_durable::DurableArgs),
     /// What a node of a large cluster costs: connections, traffic, processor time, and syncs in a restart of all.
     ///
     /// The systems run the files of `redoubtctl init`, one after the other. Needs `ss` and a C compiler. The syncs leave
@@ -139,6 +143,7 @@ impl Verb {
             Verb::Bench(BenchVerb::Clients(_)) => Some("`bench clients` has TLS only with --init"),
             Verb::Bench(
                 BenchVerb::Throughput(_)
+                | BenchVerb::Durable(_)
                 | BenchVerb::Scale(_)
                 | BenchVerb::Groups(_)
                 | BenchVerb::Standby(_)
@@ -212,6 +217,7 @@ async fn dispatch(verb: Verb) -> Result<()> {
         Verb::Bench(BenchVerb::Saves(args)) => cli::bench_saves::run(args).await,
         Verb::Report { folder } => report::write_again(&folder).map(|summary| print!("{summary}")),
         Verb::Bench(BenchVerb::Throughput(args)) => cli::bench_throughput::run(args).await,
+        Verb::Bench(BenchVerb::Durable(args)) => cli::bench_durable::run(args).await,
         Verb::Bench(BenchVerb::Archive(args)) => cli::bench_archive::run(args).await,
         Verb::Bench(BenchVerb::Undo(args)) => cli::bench_undo::run(args).await,
         Verb::Bench(BenchVerb::Scale(args)) => cli::bench_scale::run(args).await,

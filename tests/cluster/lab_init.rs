@@ -112,6 +112,21 @@ fn with_redis_server_throughput_is_measured_beside_a_peer_with_the_same_files() 
 }
 
 #[test]
+fn with_redis_server_each_system_is_measured_with_a_sync_before_the_reply_and_without() {
+    let scratch = crate::scratch();
+    scratch.subdir("run").unwrap();
+    let peer = redoubt_harness::binaries::Binaries::redis().unwrap().node;
+    let line = "bench durable --init-option --no-tls --sync-ms 20 --rounds 1 --duration-ms 200 --json run/results.json";
+    let samples: Vec<Value> = results(&scratch, &format!("{line} --also redis={}", peer.display()));
+    assert_eq!(samples.len(), 2 * 2 * 4, "{samples:?}");
+    for sample in &samples {
+        let waits_for_syncs = sample["is_durable"] == true && sample["load"] == "one client";
+        let most = if waits_for_syncs { 50.0 } else { f64::MAX };
+        assert!(sample["per_second"].as_f64().is_some_and(|rate| rate > 0.0 && rate <= most), "{sample}");
+    }
+}
+
+#[test]
 fn with_netns_the_cost_of_the_set_has_rows_for_one_client_without_tls_and_between_distant_hosts() {
     let scratch = crate::scratch();
     scratch.subdir("run").unwrap();

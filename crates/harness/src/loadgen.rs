@@ -209,6 +209,16 @@ impl Generator {
         self.is_skewed = true;
     }
 
+    /// Ends each batch of the workload with the request `line`, which is awaited but not counted. To be called before
+    /// [`Generator::alternate_with`].
+    pub fn end_batches_with(&mut self, line: &str) {
+        let last = Batch::new(Request { line, value_size: 0 }, 1);
+        for Connection { batch, .. } in &mut self.connections {
+            batch.bytes.extend_from_slice(&last.bytes);
+            batch.uncounted += last.requests;
+        }
+    }
+
     /// Lets each connection send a batch of `request` after each of its own. Half of the connections begin with it.
     pub fn alternate_with(&mut self, request: Request<'_>) {
         for (index, connection) in self.connections.iter_mut().enumerate() {
@@ -242,7 +252,7 @@ impl Generator {
             true => (keyspace as f64).powf(self.random.random()) as u64 - 1,
             false => self.random.random_range(0..keyspace),
         });
-        connection.awaited = connection.batch.requests() as u64;
+        connection.awaited = (connection.batch.requests + connection.batch.uncounted) as u64;
         connection.sent_at = Instant::now();
         self.busy += 1;
         // A batch is far smaller than a socket's buffer, which is empty when a batch goes out; a short
@@ -299,12 +309,14 @@ pub struct Batch {
     /// The position of each number's digits, and whether that number is scrambled.
     digits: Vec<(Range<usize>, bool)>,
     requests: usize,
+    /// The number of further requests at the end, which are no part of the workload.
+    uncounted: usize,
 }
 
 impl Batch {
     /// Encodes a batch of `count` copies of the template.
     pub fn new(request: Request<'_>, count: usize) -> Batch {
-        let mut batch = Batch { bytes: Vec::new(), digits: Vec::new(), requests: 0 };
+        let mut batch = Batch { bytes: Vec::new(), digits: Vec::new(), requests: 0, uncounted: 0 };
         for line in (0..count).flat_map(|_| request.line.split(" | ")) {
             batch.requests += 1;
             batch.bytes.extend_from_slice(format!("*{}\r\n", line.split(' ').count()).as_bytes());

@@ -5,6 +5,7 @@ pub mod bare_loop;
 pub mod by_size;
 mod child;
 pub mod clients;
+pub mod durable;
 pub mod failover;
 pub mod groups;
 mod loaded;

@@ -81,7 +81,7 @@ impl Sample {
 
 pub async fn run(options: &Options) -> Result<Vec<Sample>> {
     let Options { clients, keys, duration, rounds, keep, .. } = *options;
-    let many = Load { clients, pipeline: 1, reads: true, keys, duration };
+    let many = Load { clients, pipeline: 1, reads: true, keys, value_bytes: 16, duration };
     let mut usual = Vec::from_iter(options.pipelines.iter().map(|&pipeline| Load { pipeline, ..many }));
     let plan = if options.cost {
         // Fail now rather than after minutes, if this machine allows no namespaces.
@@ -99,7 +99,9 @@ pub async fn run(options: &Options) -> Result<Vec<Sample>> {
     let mut samples = Vec::new();
     for (variant, loads) in plan {
         let orders = orders(options, variant);
-        for Turn { round, deployment, load, served } in turns::take(&orders, &loads, rounds, keep).await? {
+        for Turn { round, deployment, load, served } in
+            turns::take(&orders, &loads, |_| false, rounds, keep).await?
+        {
             let System { name: system, version, .. } = orders[deployment].system.clone();
             let Load { clients, pipeline, .. } = load;
             samples.push(Sample { system, version, variant, keys, clients, pipeline, round, served });

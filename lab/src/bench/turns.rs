@@ -21,9 +21,9 @@ use super::loaded::Loaded;
 pub const VERB: &str = "run-turns";
 
 /// The part in braces keeps all keys on one master of a cluster.
-const SET: Request<'static> = Request { line: "SET {k}:# $", value_size: 16 };
-const GET: Request<'static> = Request { line: "GET {k}:#", ..SET };
-const BOTH: Request<'static> = Request { line: "SET {k}:# $ | GET {k}:#", ..SET };
+const SET: &str = "SET {k}:# $";
+const GET: &str = "GET {k}:#";
+const BOTH: &str = "SET {k}:# $ | GET {k}:#";
 
 /// The requests that clients send in one turn.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
@@ -33,6 +33,7 @@ pub(super) struct Load {
     /// Whether every other request is GET. All others are SET.
     pub reads: bool,
     pub keys: u64,
+    pub value_bytes: usize,
     pub duration: Duration,
 }
 
@@ -53,14 +54,26 @@ pub(super) struct Turn {
     pub served: Served,
 }
 
-/// Starts a deployment for each order, and gives each of them every load in every round.
-pub(super) async fn take(orders: &[Order], loads: &[Load], rounds: usize, keep: bool) -> Result<Vec<Turn>> {
-    let keys_to_read = loads.iter().filter(|load| load.reads).map(|load| load.keys).max().unwrap_or(0);
+/// Starts a deployment for each order, and gives each of them every load in every round. `waits` says by an order's index
+/// whether its clients wait for a replica after they write.
+pub(super) async fn take(
+    orders: &[Order],
+    loads: &[Load],
+    waits: impl Fn(usize) -> bool,
+    rounds: usize,
+    keep: bool,
+) -> Result<Vec<Turn>> {
+    let keys_to_read = loads
+        .iter()
+        .filter(|load| load.reads)
+        .map(|load| (load.keys, load.value_bytes))
+        .max()
+        .unwrap_or_default();
     let mut children = Vec::new();
     for (deployment, order) in orders.iter().enumerate() {
         eprintln!("{}: starting {}", order.system.name, order.scenario.deployment(order.mode));
         let mut child = Deployed::start(VERB, order, keep)?;
-        child.send((order, keys_to_read))?;
+        child.send((order, keys_to_read, waits(deployment)))?;
         children.push((deployment, child));
     }
     for (_, child) in &mut children {
@@ -86,33 +99,39 @@ pub(super) async fn take(orders: &[Order], loads: &[Load], rounds: usize, keep: 
 
 /// Runs the child, with its deployment in the working directory.
 pub async fn serve() -> Result<()> {
-    let Some((order, keys)) = receive::<(Order, u64)>().await? else { return Ok(()) };
+    let Some((order, (keys, value_size), waits)) = receive::<(Order, (u64, usize), bool)>().await? else {
+        return Ok(());
+    };
     let folder = std::env::current_dir().map_err(LabError::io("cannot find the deployment's folder"))?;
     if order.tls {
         Tls::issue(&folder)?.require();
     }
     let mut deployment = Loaded::start_in(order, Scratch::at(&folder)).await?;
     let master = deployment.loaded_master().addr();
-    aside(move || fill(master, SET, keys)).await?;
+    aside(move || fill(master, Request { line: SET, value_size }, keys)).await?;
     let mut answer = json!(());
     loop {
         // A rewrite or a lagging replica must not take the processor from the next deployment.
         deployment.stage.rest().await?;
         println!("{answer}");
         let Some(load) = receive::<Load>().await? else { return Ok(()) };
-        answer = json!(deployment.measure(move |master| load.run(master)).await?);
+        answer = json!(deployment.measure(move |master| load.run(master, waits)).await?);
     }
 }
 
 impl Load {
-    fn run(self, master: SocketAddr) -> Result<Served> {
-        let Load { clients, pipeline, reads, keys, duration } = self;
-        let (request, copies) = if reads && pipeline > 1 { (BOTH, pipeline / 2) } else { (SET, pipeline) };
+    fn run(self, master: SocketAddr, waits: bool) -> Result<Served> {
+        let Load { clients, pipeline, reads, keys, value_bytes: value_size, duration } = self;
+        let (line, copies) = if reads && pipeline > 1 { (BOTH, pipeline / 2) } else { (SET, pipeline) };
+        let request = Request { line, value_size };
         let workload =
             Workload { request, keyspace: keys, connections: clients, pipeline: copies, most: u64::MAX };
         let mut generator = Generator::connect(master, workload, rand::random())?;
+        if waits {
+            generator.end_batches_with("WAIT 1 0");
+        }
         if reads && pipeline == 1 {
-            generator.alternate_with(GET);
+            generator.alternate_with(Request { line: GET, value_size });
         }
         let seen = generator.run(duration)?;
         let [p50_ms, p99_ms] = [0.5, 0.99].map(|share| seen.percentile_us(share) / 1e3);

@@ -31,6 +31,7 @@ const EXAMPLES: &[(&str, &str, &str)] = &[
     ("bench failover", "Kill ten masters, keep the figures", "--fault sigkill --rounds 10 --json out.json"),
     ("bench failover", "Measure a switchover in a cluster", "--mode cluster --coordinated"),
     ("bench failover", "Measure the deployment of `redoubtctl init`", "--init --rounds 20"),
+    ("bench durable", "Compare on disks whose syncs take 1 ms longer", "--peers --sync-ms 1"),
     ("bench throughput", "Compare with the installed Redis and Valkey", "--peers"),
     ("bench failover", "Kill masters that hold a million keys", "--init --fault sigkill --keys 1000000"),
     ("bench undo", "Measure with a failover of each shard every week", "--failover-days 7 --rounds 3"),

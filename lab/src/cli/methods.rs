@@ -61,6 +61,13 @@ const METHODS: &[(&str, &str)] = &[
          cores and its disk.",
     ),
     (
+        "bench durable",
+        "Each system runs twice with the files of `redoubtctl init`, without rewrites: with `appendfsync always`, and with \
+         `everysec`. With `always`, a peer's clients end each batch that writes with `WAIT 1 0`, which is not counted. One \
+         client only writes, and more send half SET and half GET, on 100,000 keys. All processes share the machine's cores and \
+         its disk. Each ratio is to the best such peer of its round.",
+    ),
+    (
         "bench throughput",
         "Each system runs with the files of `redoubtctl init`: three nodes and three Sentinels, with TLS, passwords and \
          append-only files. Only Redoubt waits for a replica. All keys are written once. Then the systems are loaded in \

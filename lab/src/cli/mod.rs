@@ -2,6 +2,7 @@
 
 pub mod bench_archive;
 pub mod bench_clients;
+pub mod bench_durable;
 pub mod bench_failover;
 pub mod bench_groups;
 pub mod bench_memory;
