@@ -167,6 +167,30 @@ mod tests {
     use super::*;
 
     #[test]
+    fn more_busy_connections_than_the_runtimes_queue_holds_are_served_in_turn() {
+        const CLIENTS: usize = 600;
+        let (workers, (tell, told)) = (Workers::start(1).unwrap(), std::sync::mpsc::channel());
+        let start = Arc::new(tokio::sync::Barrier::new(CLIENTS));
+        for client in 0..CLIENTS {
+            let (tell, start) = (tell.clone(), start.clone());
+            // Each socket sends to itself, so its next request is there as soon as the worker asks the kernel.
+            workers.spawn(async move {
+                let socket = tokio::net::UdpSocket::bind("127.0.0.1:0").await.unwrap();
+                socket.connect(socket.local_addr().unwrap()).await.unwrap();
+                start.wait().await;
+                while tell.send(client).is_ok() {
+                    assert!(socket.try_recv(&mut [0]).is_err());
+                    socket.send(&[0]).await.unwrap();
+                    socket.recv(&mut [0]).await.unwrap();
+                }
+            });
+        }
+        let mut turns = [0; CLIENTS];
+        told.iter().take(20 * CLIENTS).for_each(|client| turns[client] += 1);
+        assert!(turns.iter().all(|turns| (17..=23).contains(turns)), "{turns:?}");
+    }
+
+    #[test]
     fn the_task_that_is_woken_last_does_not_overtake_the_others() {
         let runtime = Builder::new_multi_thread().worker_threads(1).build().unwrap();
         let (tell, told) = std::sync::mpsc::channel();
