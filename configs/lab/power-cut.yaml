@@ -1,7 +1,5 @@
 # README.md in this folder describes every key.
 description: All hosts go down, and return with their files, their names and new addresses.
-# After a power cut of all nodes, an in-sync set waits for an operator unless they have `appendfsync always` or
-# `recover-after-power-cut`.
 target-sync-replicas: 0
 host-names: true
 recovery-ms: 15000

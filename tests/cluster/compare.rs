@@ -129,9 +129,12 @@ fn with_netns_and_with_redis_server_a_later_fault_does_not_hide_that_a_node_ende
           faults: [{do: disk-full, target: master, at-ms: 0, for-ms: 1500}, {do: kill, target: all, at-ms: 2000, for-ms: 0}]}",
     );
     let redis = redoubt_harness::binaries::Binaries::redis().unwrap().node;
-    let comparison: Comparison = results(&scratch, &format!("{COMPARE} --node-bin {}", redis.display()));
-    let why = comparison.series[0].rounds[0].not_recovered.as_ref().unwrap();
-    assert!(why.contains("node-1 ended by itself"), "{why}");
+    let comparison: Comparison = results(&scratch, &format!("{COMPARE} --also redis={}", redis.display()));
+    let has_ended = |index: usize| {
+        let why = comparison.series[index].rounds[0].not_recovered.as_ref();
+        why.is_some_and(|why| why.contains("node-1 ended by itself"))
+    };
+    assert_eq!([has_ended(0), has_ended(1)], [false, true], "Redoubt stays up");
 }
 
 #[test]

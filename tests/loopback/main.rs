@@ -5,3 +5,4 @@ mod declared;
 mod demo;
 mod memory;
 mod snapshots;
+mod unasked;

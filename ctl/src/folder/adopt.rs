@@ -155,8 +155,8 @@ fn blueprint_of(hosts: Vec<Host>, own: &Files, known: &[String]) -> Result<Bluep
         sites: Default::default(),
         appendonly: node.is_on("appendonly"),
         appendfsync: match node.value("appendfsync") {
-            Some(word) if word.eq_ignore_ascii_case("always") => AppendFsync::Always,
-            _ => AppendFsync::Everysec,
+            Some(word) if !word.eq_ignore_ascii_case("always") => AppendFsync::Everysec,
+            _ => AppendFsync::Always,
         },
         // A new host takes these lines from the others.
         data_dir: None,

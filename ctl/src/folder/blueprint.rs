@@ -24,19 +24,23 @@ pub enum Mode {
     Cluster,
 }
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum, Deserialize, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum, Deserialize, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum AppendFsync {
-    /// Once a second, so a power cut of all hosts may cost a second or two of writes
-    #[default]
-    Everysec,
-    /// Before each reply, so a power cut costs no acknowledged write, and each write waits for the disk
+    /// Before each reply, so a power cut costs no acknowledged write
     Always,
+    /// Once a second, which is quicker, but a power cut of all hosts may cost a second or two of writes
+    Everysec,
 }
 
 impl AppendFsync {
-    fn is_default(&self) -> bool {
-        *self == AppendFsync::default()
+    /// The choice of a folder that states none: the default up to release 0.5.
+    fn unstated() -> AppendFsync {
+        AppendFsync::Everysec
+    }
+
+    fn is_unstated(&self) -> bool {
+        *self == AppendFsync::unstated()
     }
 }
 
@@ -65,8 +69,7 @@ pub struct Blueprint {
     #[serde(skip)]
     pub sites: Sites,
     pub appendonly: bool,
-    /// The default is left out, so that the versions without this choice can read the file.
-    #[serde(default, skip_serializing_if = "AppendFsync::is_default")]
+    #[serde(default = "AppendFsync::unstated", skip_serializing_if = "AppendFsync::is_unstated")]
     pub appendfsync: AppendFsync,
     /// The folder in which each node has a folder for its data, unless they are where the units put them.
     #[serde(default, skip_serializing_if = "Option::is_none")]

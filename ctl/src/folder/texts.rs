@@ -9,6 +9,9 @@ use super::blueprint::{AppendFsync, Blueprint, Host, Sentinels, VirtualIp};
 use super::files::{AGENT, CA_CERTIFICATE, CTL, Files, PEER_NAME, SENTINEL, node};
 use super::sites::{READS_WHEN_DOWN, SERVING_SITE};
 
+/// The comment above `appendfsync always`.
+pub const SYNCS_ALWAYS: &str = "A power cut costs this node no acknowledged write (docs/backups.md).";
+
 const TLS_FOLDER: &str = "/etc/redoubt/tls";
 /// The time after which a master's host that refuses connections counts as down. systemd restarts a node after a second at least.
 const DOWN_ON_REFUSED_MS: u64 = 50;
@@ -201,18 +204,20 @@ impl Writer<'_> {
             );
         }
         if blueprint.appendonly {
-            let (cost, fsync) = match blueprint.appendfsync {
-                AppendFsync::Everysec => ("a second or two of writes; with `always`, none", "everysec"),
-                AppendFsync::Always => ("no acknowledged write", "always"),
+            let (comment, fsync) = match blueprint.appendfsync {
+                AppendFsync::Always => (SYNCS_ALWAYS, "appendfsync always"),
+                AppendFsync::Everysec => (
+                    "As chosen for `init`, a power cut may cost this node a second or two of writes (docs/backups.md).",
+                    "appendfsync everysec",
+                ),
             };
-            text.add(
-                &format!("A power cut costs this node {cost} (docs/backups.md)."),
-                ["appendonly yes", &format!("appendfsync {fsync}")],
-            );
+            text.add(comment, ["appendonly yes", fsync]);
             text.add(
                 "The append-only file has the data, so the node takes no snapshots. Without that file, set save points.",
                 [r#"save """#],
             );
+        } else if !blueprint.is_cache {
+            text.add("The node keeps its data in snapshots only (docs/backups.md).", ["appendonly no"]);
         }
         if blueprint.is_cache {
             self.cache(&mut text, port);

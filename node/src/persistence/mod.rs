@@ -14,6 +14,7 @@ pub(crate) mod reread;
 pub mod restore;
 pub mod save;
 pub mod snapshot_point;
+mod unasked;
 
 use std::fs::File;
 use std::io;

@@ -9,6 +9,8 @@
 //! - *The file was off, and the configuration has it on.* A newer snapshot may also be a backup that somebody has copied
 //!   in, and that must not be loaded unasked. So a node that saves beside a file that is off writes the note anew. It then
 //!   lists the parts of the append-only file with their sizes, and counts until one of them changes.
+//! - *The configuration says nothing* (`unasked.rs`). The file is on, but Redis or an earlier release may have saved a snapshot
+//!   since. The start then writes that note in their place.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -19,30 +21,59 @@ use redoubt_wire::replace::replace;
 use redoubt_wire::{input, warning};
 
 use super::aside::is_newer;
-use super::restore;
 use super::save::rdb_file;
+use super::{restore, unasked};
 use crate::shared::Shared;
 
 /// The note's text if the append-only file is the newer one.
 const FILE_IS_NEWER: &str = "append-only file\n";
+
+/// The words of a configuration on persistence.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Said {
+    /// It has none, so the append-only file is on by default.
+    Nothing,
+    /// It has the directive `appendonly`.
+    AppendOnly,
+    /// It has others, which leave the append-only file off.
+    Otherwise,
+}
 
 /// What a start does about an append-only file although `appendonly` is off.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Overlooked {
     /// The configuration has the file on.
     Declared,
+    /// The file is on by default.
+    Unasked,
     /// There is no such file with newer data.
     None,
-    /// The configuration says nothing, so the node loads the file, and goes on writing it.
+    /// The configuration lacks `appendonly`, so the node loads the file, and goes on writing it.
     Continued,
     /// The configuration says `appendonly no`, so the node only loads the file.
     Loaded,
 }
 
 impl Overlooked {
-    /// Looks for such a file, and turns `appendonly` on for loading it. `is_stated` says that the configuration has that
-    /// directive, and `restores` that the command line declares a restore.
-    pub fn find(config: &mut Config, is_stated: bool, restores: bool) -> Overlooked {
+    /// Looks for such a file, and turns `appendonly` on for loading it. `restores` says that the command line declares a
+    /// restore.
+    pub fn find(config: &mut Config, said: Said, restores: bool) -> Overlooked {
+        let is_stated = said == Said::AppendOnly;
+        if said == Said::Nothing {
+            let Err(obstacle) = unasked::claim_folder(config) else {
+                if let Some(parts) = parts(config).filter(|_| unasked::prefers_snapshot(config)) {
+                    write_note(&note_path(config), &parts);
+                }
+                return Overlooked::Unasked;
+            };
+            config.appendonly = false;
+            warning!(
+                "This node keeps no append-only file, so a crash loses the writes since its last snapshot: {obstacle}. To do without that file, write 'appendonly no' into the configuration."
+            );
+            if matches!(obstacle, unasked::Obstacle::Shared) {
+                return Overlooked::None;
+            }
+        }
         if config.appendonly {
             return Overlooked::Declared;
         }
@@ -88,7 +119,11 @@ impl Overlooked {
             // From now on, whoever turns the file off in the configuration means that.
             drop(fs::remove_file(note_path(&core.engine.settings.config)));
         }
-        if matches!(self, Overlooked::Declared | Overlooked::None) {
+        if self == Overlooked::Unasked && !is_noted(&core.engine.settings.config) {
+            // A line that is added to the configuration may turn the file off without meaning to.
+            write_note(&note_path(&core.engine.settings.config), FILE_IS_NEWER);
+        }
+        if matches!(self, Overlooked::Declared | Overlooked::Unasked | Overlooked::None) {
             return;
         }
         // Times can mislead, as after a copy of the whole folder. So the snapshot is kept when a save replaces it.

@@ -10,6 +10,7 @@ use redoubt_wire::directives::{CommandLine, ConfigError, Directive};
 /// Reads directives, and checks that they fit together.
 pub(crate) fn load(directives: &[Directive]) -> Result<Loaded, ConfigError> {
     let mut loaded = Config::load(directives)?;
+    loaded.config.keep_file_by_default(directives);
     check_start_apart(directives)?;
     loaded.config.fit_to_cluster(directives)?;
     loaded.config.check_insync(directives).map(|()| loaded)

@@ -100,8 +100,11 @@ async fn a_master_whose_port_is_closed_while_its_bus_works_is_replaced_by_its_re
 
 #[tokio::test]
 async fn after_a_power_cut_a_shard_goes_on_once_its_set_is_back_and_records_that() {
-    let shape =
-        Shape::of(&crate::node(), 1, 2).line(ON).line("appendonly yes").line("recover-after-power-cut yes");
+    let shape = Shape::of(&crate::node(), 1, 2)
+        .line(ON)
+        .line("appendonly yes")
+        .line("appendfsync everysec")
+        .line("recover-after-power-cut yes");
     let (mut cluster, key) = (Cluster::start(&shape, crate::scratch()).await.unwrap(), key_in(0));
     until_whole(&cluster).await;
     let member = member(&cluster, 0).await;

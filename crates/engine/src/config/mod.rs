@@ -148,6 +148,16 @@ impl Config {
         Ok(loaded)
     }
 
+    /// Turns the append-only file on if the `directives` say nothing on persistence, and returns whether they do not. A
+    /// policy of eviction says that the data can be made again.
+    pub fn keep_file_by_default(&mut self, directives: &[Directive]) -> bool {
+        let is_stated = |line: &Directive| ["appendonly", "save", "dbfilename"].contains(&line.name.as_str());
+        let is_silent =
+            !directives.iter().any(is_stated) && self.maxmemory_policy == MaxmemoryPolicy::NoEviction;
+        self.appendonly |= is_silent;
+        is_silent
+    }
+
     /// Name and value of each directive that a `CONFIG GET` with these patterns shows.
     ///
     /// A pattern without `[`, `*` and `?` names one directive, which is then shown under the name as

@@ -15,6 +15,7 @@
 //! them. So what an included file sets is written only if it was changed in this process ([`Baseline`]).
 //!
 //! If no included file mentions a directive, its absence means the default: `replicaof` loses its line at a promotion.
+//! Only `appendonly` is always stated, since its default depends on other lines, which may change later.
 //! Replacing lines is [`rewrite`]'s part. A line that no longer means anything is kept as a comment after `# ???`.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
@@ -155,7 +156,8 @@ impl Said {
     }
 
     fn agrees(&self, row: &Row, config: &Config) -> bool {
-        !self.broken.contains(row.name) && !row.differs(&self.config, config)
+        let is_open = row.name == "appendonly" && !self.places.contains_key(row.name);
+        !is_open && !self.broken.contains(row.name) && !row.differs(&self.config, config)
     }
 }
 

@@ -267,14 +267,14 @@ directives! {
 
     // The append-only file.
 
-    /// Writes every change to the append-only file, from which the node loads at its start.
+    /// Writes every change to the append-only file, from which the node loads at its start. It is on if the configuration says nothing on persistence.
     "appendonly" [DENY_LOADING] appendonly: bool = false, YesNo;
     /// First part of the names of the append-only file's parts.
     "appendfilename" [IMMUTABLE] appendfilename: String = "appendonly.aof".into(), FileName { path_error: "appendfilename can't be a path, just a filename" };
     /// Folder within `dir` that holds the parts of the append-only file.
     "appenddirname" [IMMUTABLE] appenddirname: String = "appendonlydir".into(), FileName { path_error: "appenddirname can't be a path, just a dirname" };
     /// When changes are forced to the disk: always (before their replies), everysec, no (when the system likes).
-    "appendfsync" appendfsync: AppendFsync = AppendFsync::EverySec, OneOf;
+    "appendfsync" appendfsync: AppendFsync = AppendFsync::Always, OneOf;
     /// Forces nothing to the disk while a snapshot or a rewrite is being written.
     "no-appendfsync-on-rewrite" no_appendfsync_on_rewrite: bool = false, YesNo;
     /// Growth since the last rewrite, in percent, at which the append-only file is rewritten by itself; 0 for never.

@@ -193,7 +193,7 @@ const OTHER_VALUES: &[(&str, &str)] = &[
     ("appendonly", "yes"),
     ("appendfilename", "\"other.aof\""),
     ("appenddirname", "\"otherdir\""),
-    ("appendfsync", "always"),
+    ("appendfsync", "everysec"),
     ("no-appendfsync-on-rewrite", "yes"),
     ("auto-aof-rewrite-percentage", "50"),
     ("auto-aof-rewrite-min-size", "1mb"),

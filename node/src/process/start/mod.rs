@@ -30,6 +30,7 @@ use redoubt_wire::service::{LOADING, Service, daemonize};
 use redoubt_wire::{log, notice, warning};
 use run::{Files, run};
 
+use crate::persistence::newest::Said;
 use crate::persistence::restore;
 use crate::settings::config::{log_format, log_level};
 use crate::settings::declared::Setup;
@@ -132,7 +133,7 @@ fn start(mut args: Vec<OsString>) -> Result<ExitCode, String> {
         return Ok(ExitCode::SUCCESS);
     }
     let declared = setup.take_state(sources)?;
-    let Setup { directives, config, users, warnings } = setup;
+    let Setup { directives, mut config, users, warnings } = setup;
     let checked = network::read_certificates(&config)
         .map_err(|error| blame(error.directive, &directives, format!("Failed to configure TLS. {error}")))?;
     open_log(&config, &directives)?;
@@ -185,8 +186,14 @@ fn start(mut args: Vec<OsString>) -> Result<ExitCode, String> {
     certificates.replace(checked);
     let values = config.values().into_iter().chain(users.values()).collect();
     let baseline = Baseline::new(&command_line.config_file.unwrap_or_default(), &directives, values);
-    let states_appendonly = directives.iter().any(|directive| directive.name == "appendonly");
-    let files = Files { config_file, baseline, declared, states_appendonly };
+    let said = if config.keep_file_by_default(&directives) {
+        Said::Nothing
+    } else if directives.iter().any(|directive| directive.name == "appendonly") {
+        Said::AppendOnly
+    } else {
+        Said::Otherwise
+    };
+    let files = Files { config_file, baseline, declared, said };
     runtime.block_on(run(config, users, certificates, files, service, background, restores)).or_else(
         |message| {
             warning!("{message}");

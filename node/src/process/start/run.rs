@@ -20,7 +20,7 @@ use crate::connection::listener;
 use crate::persistence::aof::{self, Mark};
 use crate::persistence::aside::Aside;
 use crate::persistence::leftovers::{self, remove_files};
-use crate::persistence::newest::Overlooked;
+use crate::persistence::newest::{Overlooked, Said};
 use crate::process::script_host::ScriptHost;
 use crate::process::{cron, facts, health, history, shutdown, watchdog};
 use crate::replication::insync::resume_insync;
@@ -35,15 +35,14 @@ pub(super) struct Files {
     pub config_file: Option<PathBuf>,
     pub baseline: Baseline,
     pub declared: Option<(Declared, Ledger)>,
-    /// Whether they have the directive `appendonly`.
-    pub states_appendonly: bool,
+    pub said: Said,
 }
 
 pub(super) async fn run(
     mut config: Config,
     users: Users,
     certificates: Certificates,
-    Files { config_file, baseline, declared, states_appendonly }: Files,
+    Files { config_file, baseline, declared, said }: Files,
     service: Service,
     background: bool,
     restores: bool,
@@ -72,7 +71,7 @@ pub(super) async fn run(
         false => None,
     };
     // Inspect the stored files only now: in a cluster the node learns its role from `nodes.conf`.
-    let overlooked = Overlooked::find(&mut config, states_appendonly, restores);
+    let overlooked = Overlooked::find(&mut config, said, restores);
     let mark = Mark::open(&config);
     let found = Found::read(&config, &mark, restores)?;
     leftovers::clear_snapshots(&config);

@@ -165,6 +165,7 @@ impl Setup {
 fn wanted_config(ledger: &Ledger, directives: &[Directive]) -> Result<Config, ConfigError> {
     let directives = [directives, &directives_of(ledger.wanted("dir").to_vec(), Path::new("<dir>"))].concat();
     let mut config = Config::load(&directives)?.config;
+    config.keep_file_by_default(&directives);
     config.fit_to_cluster(&directives).map(|()| config)
 }
 

@@ -47,7 +47,7 @@ rdb-del-sync-files yes
 maxmemory-policy allkeys-lru
 {{- else }}
 appendonly yes
-appendfsync everysec
+appendfsync always
 {{- if not (regexMatch "(?im)^\\s*appendonly\\s+[\"']?no" .Values.nodeConfig) }}
 save ""
 {{- end }}

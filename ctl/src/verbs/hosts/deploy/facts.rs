@@ -31,6 +31,8 @@ pub struct Facts {
     pub free_bytes: BTreeMap<String, u64>,
     /// Those of these folders that have data.
     pub filled: BTreeSet<String>,
+    /// The time of a small write with a sync on the data's disk, in µs. Only a host with `appendfsync everysec` measures it.
+    pub sync_us: Option<u64>,
     pub clock_ahead_secs: i64,
     pub addresses: Vec<IpAddr>,
     pub interfaces: Vec<String>,
@@ -93,6 +95,7 @@ impl Facts {
                 "drop-ins" => facts.waives_private_users = value.lines().any(turns_private_users_off),
                 "memory" => facts.memory_bytes = bytes()?,
                 "disk" => drop(facts.free_bytes.insert(more.into(), bytes()?)),
+                "sync-us" => facts.sync_us = value.parse().ok(),
                 "filled" => drop(facts.filled.insert(value.into())),
                 "had-data" => facts.had_data = true,
                 "agent-on-trial" => facts.has_agent_on_trial = true,

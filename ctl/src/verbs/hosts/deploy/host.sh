@@ -92,6 +92,14 @@ listen() {
 
 stop_listening() { systemctl -q stop port-check-redoubt 2>/dev/null || true; }
 
+# sync_us FOLDER: the microseconds that a small write with a sync takes there. The file has no name while it is written.
+sync_us() (
+    set -C
+    exec 8>"$1/sync-$$" && rm "$1/sync-$$" && began=$(date +%s%N) &&
+        timeout 5 dd if=/dev/zero of=/dev/fd/8 bs=512 count=50 oflag=dsync status=none &&
+        echo $((($(date +%s%N) - began) / 50000))
+)
+
 # facts ADDRESS/PORT... /FOLDER...: describes the host and these folders, and names those of the ports that are silent.
 facts() {
     local file unit program peer folder folders=()
@@ -125,6 +133,10 @@ facts() {
     fact listening "$(cat /proc/net/tcp /proc/net/tcp6 | awk '$4 == "0A" { sub(/.*:/, "", $2); print $2 }')"
     mapfile -t -O ${#folders[@]} folders < <(find $etc/ -type f -exec sed -nE 's|^\s*dir\s+"?(/[^"]*[^"[:space:]]).*|\1|Ip' {} +)
     fact data "$(first_data $lib "${folders[@]}")"
+    if grep -qs '^appendfsync everysec' $etc/node-*.conf; then
+        folder=$(sed -nE 's|^dir "?(/[^"]*[^"[:space:]]).*|\1|p' $etc/node-*.conf | head -n 1)
+        fact sync-us "$(sync_us "${folder:-$lib}" 2>/dev/null)"
+    fi
     [[ ! -e $lib/removed ]] || fact removed yes
     ! compgen -G "$etc/node-*.had-data" >/dev/null || fact had-data yes
     [[ ! -d ${trial:?} && ! -e ${taken_back:?} ]] || fact on-trial yes

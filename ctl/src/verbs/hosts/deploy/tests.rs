@@ -219,7 +219,7 @@ fn a_takeover_keeps_what_commands_have_changed_and_replaces_a_file_only_after_th
 #[test]
 fn the_files_of_a_host_show_all_choices_of_init() {
     for flags in [
-        "sentinel --vip 10.0.0.100 --http-port 9121 --master-name shop --appendfsync always",
+        "sentinel --vip 10.0.0.100 --http-port 9121 --master-name shop --appendfsync everysec",
         "sentinel --no-tls --no-passwords --no-strict-trust --no-in-sync --no-appendonly --no-down-on-refused",
         "cluster --port 7000 --port 7001 --down-after 9s",
         "cluster --one-shard",

@@ -59,7 +59,7 @@ pub struct Choices {
     /// A master that hangs for this long is replaced. A dead host gets a tenth of it, and at least 300ms, or 800ms with zones
     #[arg(long = "down-after", value_name = "TIME", default_value = "3s", value_parser = down_after)]
     down_after_ms: u64,
-    /// When a node flushes its append-only file to the disk [default: everysec]
+    /// When a node flushes its append-only file to the disk [default: always]
     #[arg(long, value_name = "WHEN", conflicts_with = "no_appendonly")]
     appendfsync: Option<AppendFsync>,
     /// With 2, refuse a write rather than acknowledge it in one zone only. With 1, go on in one zone [default: 2 if each
@@ -275,7 +275,7 @@ impl Choices {
             needs_two_zones: self.min_sync_zones == Some(2),
             sites: Sites { serving, ..Sites::default() },
             appendonly: !self.no_appendonly && !entrance.cache,
-            appendfsync: self.appendfsync.unwrap_or_default(),
+            appendfsync: self.appendfsync.unwrap_or(AppendFsync::Always),
             data_dir: self.data_dir.clone(),
             io_threads: self.io_threads,
             tls: !self.no_tls,

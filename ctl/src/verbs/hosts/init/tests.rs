@@ -123,7 +123,7 @@ fn a_cluster_has_in_sync_sets_and_heeds_refusals_unless_a_flag_says_otherwise() 
 
 #[test]
 fn a_further_host_flushes_its_file_as_often_as_the_first_ones() {
-    for (flag, expected) in [("", "everysec"), (" --appendfsync always", "always")] {
+    for (flag, expected) in [("", "always"), (" --appendfsync everysec", "everysec")] {
         let folder = tempfile::tempdir().unwrap();
         init(folder.path(), &format!("--mode sentinel{flag} --out @ {HOSTS}")).unwrap();
         init(folder.path(), "--join @ 10.0.0.4").unwrap();
@@ -131,7 +131,7 @@ fn a_further_host_flushes_its_file_as_often_as_the_first_ones() {
         for file in ["10.0.0.1/node-6379.conf", "10.0.0.4/node-6379.conf"] {
             assert!(read(file).contains(&format!("\nappendfsync {expected}\n")), "{file}");
         }
-        assert_eq!(read("deployment.json").contains("appendfsync"), !flag.is_empty());
+        assert_eq!(read("deployment.json").contains("appendfsync"), flag.is_empty());
     }
 }
 

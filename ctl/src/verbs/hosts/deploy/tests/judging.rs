@@ -323,6 +323,34 @@ fn an_older_folder_gains_the_lines_of_init_and_keeps_its_own() {
 }
 
 #[test]
+fn a_sync_before_each_reply_is_offered_where_nobody_has_chosen_otherwise() {
+    assert!(site("sentinel --appendfsync everysec").news().is_empty());
+    let (mut site, fresh) =
+        (site("sentinel"), "no acknowledged write (docs/backups.md).\nappendonly yes\nappendfsync always");
+    let former = "a second or two of writes; with `always`, none (docs/backups.md).\nappendonly yes\nappendfsync everysec";
+    let new = site.folder.hosts.clone();
+    for text in site.folder.hosts.values_mut().filter_map(|own| own.get_mut(NODE)) {
+        *text = text.replace(fresh, former);
+    }
+    site.machines[1].facts.sync_us = Some(1250);
+    assert!(site.news().concat().contains("a sync, which takes 1.2 ms on 10.0.0.2."), "{:?}", site.news());
+    site.add_new_lines();
+    assert_eq!((&site.folder.hosts, site.news()), (&new, Vec::new()));
+}
+
+#[test]
+fn a_host_measures_its_syncs_and_leaves_no_file() {
+    let folder = tempfile::tempdir().unwrap();
+    let script =
+        format!("{}\nsync_us {}", crate::verbs::hosts::deploy::calls::FUNCTIONS, folder.path().display());
+    let said = std::process::Command::new("bash").args(["-c", &script]).output().unwrap();
+    // A disk that needs more than 100 ms for each sync gives no figure.
+    let is_figure = str::from_utf8(&said.stdout).unwrap().trim().parse::<u64>().is_ok();
+    assert!(is_figure || said.status.code() == Some(124), "{said:?}");
+    assert_eq!(folder.path().read_dir().unwrap().count(), 0);
+}
+
+#[test]
 fn a_cluster_that_loses_a_host_gets_fewer_shards_if_they_have_room() {
     let (scratch, mut site) = (tempfile::tempdir().unwrap(), site("cluster"));
     init(scratch.path(), "--mode cluster --memory 1gb --out @ 10.0.0.1 10.0.0.2 10.0.0.3 10.0.0.4").unwrap();
