@@ -16,6 +16,11 @@ use tokio::runtime::{Builder, Handle, RuntimeFlavor};
 
 use crate::fault;
 
+/// The number of tasks that a worker runs before it asks the kernel for more, although others are still ready. The runtime's
+/// queue holds 256 tasks, and those beyond it run only when it is empty. So a worker that asked sooner would serve some clients
+/// again and again, while the others wait.
+const TASKS_PER_ROUND: u32 = 1 << 16;
+
 /// The threads that serve connections. They live as long as the process.
 #[derive(Debug)]
 pub struct Workers {
@@ -31,6 +36,7 @@ impl Workers {
         for number in 0..count {
             let runtime = Builder::new_multi_thread()
                 .worker_threads(1)
+                .event_interval(TASKS_PER_ROUND)
                 .thread_name(format!("io-{number}"))
                 .thread_stack_size(STACK_BYTES)
                 .on_thread_park(move || {
@@ -159,6 +165,30 @@ pub async fn queue_again() {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn more_busy_connections_than_the_runtimes_queue_holds_are_served_in_turn() {
+        const CLIENTS: usize = 600;
+        let (workers, (tell, told)) = (Workers::start(1).unwrap(), std::sync::mpsc::channel());
+        let start = Arc::new(tokio::sync::Barrier::new(CLIENTS));
+        for client in 0..CLIENTS {
+            let (tell, start) = (tell.clone(), start.clone());
+            // Each socket sends to itself, so its next request is there as soon as the worker asks the kernel.
+            workers.spawn(async move {
+                let socket = tokio::net::UdpSocket::bind("127.0.0.1:0").await.unwrap();
+                socket.connect(socket.local_addr().unwrap()).await.unwrap();
+                start.wait().await;
+                while tell.send(client).is_ok() {
+                    assert!(socket.try_recv(&mut [0]).is_err());
+                    socket.send(&[0]).await.unwrap();
+                    socket.recv(&mut [0]).await.unwrap();
+                }
+            });
+        }
+        let mut turns = [0; CLIENTS];
+        told.iter().take(20 * CLIENTS).for_each(|client| turns[client] += 1);
+        assert!(turns.iter().all(|turns| (17..=23).contains(turns)), "{turns:?}");
+    }
 
     #[test]
     fn the_task_that_is_woken_last_does_not_overtake_the_others() {
