@@ -305,7 +305,10 @@ impl Replication {
         let role_age_ms = master.started.map(|started| started.age_ms).or(master.confirmed_age_ms);
         let ran_beside =
             role_age_ms.is_some_and(|age_ms| now_ms.saturating_sub(age_ms) < self.custody.liveness.alive_ms);
-        if ran_beside && !is_related && !is_in_cluster {
+        // A new master that has restarted empty is ours, although this node has followed another until now.
+        let is_empty_successor =
+            self.bond() == Bond::Predecessor && master.started.is_some_and(|started| started.empty);
+        if ran_beside && !is_related && !is_in_cluster && !is_empty_successor {
             let is_recent = self.awaits_failover() || self.was_linked_until(now_ms);
             return if is_recent { Tenure::Intruder } else { Tenure::Settled };
         }

@@ -11,6 +11,7 @@
 //! - `repl-hold-timeout` has passed, or Sentinels have waited for the replica before they confirmed the master.
 //! - A person has declared a restore, or Sentinels have promoted that master, or another before the replica held back.
 
+use redoubt_replication::hold::Hold;
 use redoubt_simnode::Data;
 
 use super::checks::Rule;
@@ -95,7 +96,11 @@ impl World {
             if is_heir && replica.holds().changes_beyond(&data) > 0 {
                 let until = self.now + replica.config.feed.hold_timeout_ms * MS * 9 / 10;
                 // A hold that has begun ends by its own timeout.
-                let until = server.witness.claim.map_or(until, |claim| claim.until);
+                let mut until = server.witness.claim.map_or(until, |claim| claim.until);
+                if let Some(Hold::MasterForgot { until_ms }) = replica.repl.hold() {
+                    until = until
+                        .min(self.now + until_ms.saturating_sub(replica.clock_ms(self.now)) * MS * 9 / 10);
+                }
                 let has_held = server.witness.claim.is_some_and(|claim| claim.has_held);
                 server.witness.claim = Some(Claim { against: n, since: self.now, until, has_held });
             }

@@ -216,6 +216,20 @@ fn no_order_of_a_sentinel_that_is_older_than_a_hold_makes_the_replica_copy_the_m
 }
 
 #[test]
+fn a_replica_that_a_sentinel_sends_from_its_running_master_to_an_empty_one_keeps_its_data() {
+    let mut world = World::supervised(16, 3);
+    world.restart(2, None);
+    for _ in 0..5 {
+        world.write(0, 1, 9);
+        world.run_for(2000);
+    }
+    let held = world.nodes[1].data.clone();
+    world.nodes[1].follow(world.now * MS, address(2), true);
+    world.run_for(15_000);
+    assert!(world.holds_back(1) && world.nodes[1].data == held);
+}
+
+#[test]
 fn a_replica_that_was_away_needs_proof() {
     for (knows_more, holds) in [(true, false), (false, true)] {
         let mut world = World::supervised(5, 2);
