@@ -117,7 +117,7 @@ impl Data for Engine {
     }
 
     fn is_kept_by_set(&self, mark: Mark) -> bool {
-        self.replication.feed.insync.is_kept(mark) && self.is_kept_here(mark)
+        self.replication.feed.insync.is_kept(mark)
     }
 
     fn is_kept_by_standby(&self, mark: Mark, nodes: usize) -> bool {

@@ -44,8 +44,8 @@ impl Member {
         self.vouched
     }
 
-    /// Names the offset beyond which the node vouches for nothing until a sync has ended: the synced end of its file with
-    /// `appendfsync always`, and otherwise the start of an epoch that its disk lacks.
+    /// Names the offset beyond which the node vouches for nothing until its file has come further: the end of what that
+    /// has committed, or the start of an epoch that its disk lacks.
     pub fn set_awaited_sync(&mut self, synced: Option<u64>) {
         self.awaited_sync = synced;
     }

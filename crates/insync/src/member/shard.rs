@@ -52,9 +52,11 @@ impl Member {
         }
     }
 
-    /// Whether the in-sync set has acknowledged the stream up to `place`, as for [`Output::Kept`](super::Output::Kept).
+    /// Whether the in-sync set has acknowledged the stream up to `place`, as for [`Output::Kept`](super::Output::Kept), and
+    /// this node's own file has it. Otherwise the node could return from that file as a member, and lack it.
     pub fn is_kept(&self, place: u64) -> bool {
-        self.master_state().is_some_and(|master| master.kept >= place)
+        let is_in_file = self.awaited_sync.is_none_or(|reached| reached >= place);
+        is_in_file && self.master_state().is_some_and(|master| master.kept >= place)
     }
 
     /// Whether this master's set has fewer zones than `min-sync-zones`, so that no slots may move to it (rule 13).

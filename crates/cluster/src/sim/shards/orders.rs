@@ -75,6 +75,8 @@ impl World {
                     if std::mem::replace(&mut engine.map, map).shard != engine.map.shard {
                         self.enter_shard(host);
                     }
+                    // CLUSTER RESET HARD gives a running node another id.
+                    self.nodes[host].id = Some(self.id(host).to_string());
                 }
                 Output::Follow { node, ip, port } => self.follow(host, node, (ip.to_string(), port)),
                 Output::Promote if node.is_master() => {}

@@ -9,6 +9,7 @@ use super::Sets;
 use crate::migration::Phase;
 use crate::sim::World;
 use crate::sim::plan::Plan;
+use crate::sim::sickness::Kind;
 use crate::{Command, Ms, Takeover};
 
 pub(super) fn plan(masters: usize, replicas: usize) -> Plan {
@@ -629,4 +630,17 @@ fn a_promoted_master_whose_port_is_blocked_is_replaced_too() {
     world.become_whole();
     world.block_port(3, 20_000);
     assert!(world.outage(10_000).is_some());
+}
+
+#[test]
+fn a_source_whose_file_takes_nothing_hands_no_slots_over() {
+    for durable in [0.0, 1.0] {
+        let sets = plan(2, 1).sets.map(|sets| Sets { with_file: 1.0, durable, ..sets });
+        let mut world = World::with_whole_sets(1, Plan { sets, ..plan(2, 1) });
+        world.fall_ill(0, Kind::FileFails, 2000);
+        world.move_key(1, 0, 1);
+        world.run_until(world.now + 200, |_| false);
+        assert!(!world.shards.has_handed_over, "{durable}");
+        world.become_whole();
+    }
 }
