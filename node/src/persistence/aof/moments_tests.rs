@@ -266,6 +266,20 @@ fn after_a_failed_sync_the_rewrite_is_repeated_until_it_succeeds() {
 }
 
 #[test]
+fn a_rewrite_that_writes_wait_for_pauses_for_seconds_and_not_for_minutes() {
+    let mut node = Node::new(AppendFsync::Always);
+    let _pipe = node.break_syncs();
+    node.run("INCR n");
+    node.step();
+    let shared = &node.stage.shared;
+    shared.lock().engine.figures.facts.persistence.file.rewrite_failures = 3;
+    for (now_ms, has_begun) in [(0, false), (1_000, true)] {
+        rewrite_if_due(shared, &mut shared.lock(), now_ms);
+        assert_eq!(is_cut(&shared.lock()), has_begun);
+    }
+}
+
+#[test]
 fn a_sync_that_fails_for_an_import_ends_it_and_has_the_file_rewritten() {
     let mut node = Node::new(AppendFsync::No);
     let _pipe = node.break_syncs();

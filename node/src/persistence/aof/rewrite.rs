@@ -41,8 +41,8 @@ use crate::shared::{Core, Shared};
 
 /// The number of failures in a row after which a rewrite is not retried at once.
 const FAILURES: u32 = 3;
-/// The longest delay before a failed rewrite is retried, in minutes.
-const MOST_MINUTES: u32 = 60;
+/// The longest delay before a failed rewrite is retried, in minutes, or in seconds if the file is not whole without it.
+const MOST_UNITS: u32 = 60;
 
 /// The reason why a rewrite produced no new base.
 #[derive(Debug, thiserror::Error)]
@@ -401,7 +401,8 @@ pub fn rewrite_if_due(shared: &Shared, core: &mut Core, now_ms: i64) {
     let growth = (size * 100 / base).saturating_sub(100);
     let grown = file.mode == FileMode::On && percentage > 0 && size > min_size && growth >= percentage;
     let is_due = file.rewrite_waits || (grown && !set_goes_first);
-    if !is_due || shared.aof.is_rewrite_limited(file.rewrite_failures, now_ms) {
+    let is_urgent = file.mode == FileMode::Starting || shared.aof.commit.is_suspect();
+    if !is_due || shared.aof.is_rewrite_limited(file.rewrite_failures, is_urgent, now_ms) {
         return;
     }
     if !file.rewrite_waits {
@@ -412,8 +413,9 @@ pub fn rewrite_if_due(shared: &Shared, core: &mut Core, now_ms: i64) {
 }
 
 impl super::Aof {
-    /// Whether repeated failures delay the next rewrite. The delay doubles after each further failure.
-    fn is_rewrite_limited(&self, failures: u32, now_ms: i64) -> bool {
+    /// Whether repeated failures delay the next rewrite. The delay doubles after each further failure. It is counted in
+    /// seconds if the rewrite `is_urgent`: until it succeeds, the node may refuse writes or stay out of its set.
+    fn is_rewrite_limited(&self, failures: u32, is_urgent: bool, now_ms: i64) -> bool {
         let mut pause = self.pause.lock();
         if failures < FAILURES {
             *pause = Pause::default();
@@ -426,11 +428,12 @@ impl super::Aof {
             }
             return !over;
         }
-        pause.minutes = (pause.minutes * 2).clamp(1, MOST_MINUTES);
-        pause.until_ms = now_ms + i64::from(pause.minutes) * 60_000;
+        let (unit, unit_ms) = if is_urgent { ("seconds", 1_000) } else { ("minutes", 60_000) };
+        pause.units = (pause.units * 2).clamp(1, MOST_UNITS);
+        pause.until_ms = now_ms + i64::from(pause.units) * unit_ms;
         warning!(
-            "Background AOF rewrite has repeatedly failed and triggered the limit, will retry in {} minutes",
-            pause.minutes
+            "Background AOF rewrite has repeatedly failed and triggered the limit, will retry in {} {unit}",
+            pause.units
         );
         true
     }
@@ -439,7 +442,8 @@ impl super::Aof {
 /// The delay after rewrites that failed.
 #[derive(Debug, Default)]
 pub(super) struct Pause {
-    minutes: u32,
+    /// The length of the last delay, in minutes or seconds.
+    units: u32,
     /// The end of the delay, as Unix time in ms; 0 if there is none.
     until_ms: i64,
 }
