@@ -258,6 +258,18 @@ async fn a_replica_whose_disk_stalls_leaves_the_set_before_a_write_is_acknowledg
     set(master, "unwritten").await;
     assert_eq!(master.info("replication").await.unwrap()["insync_replicas"], "0");
     shows(replica, "sickness", "disk-hangs").await;
+    // A new link gives it no new place in the set either, until its disk has caught up.
+    let () = replica.ask(&["CLIENT", "KILL", "TYPE", "master"]).await.unwrap();
+    replica.catches_up(master, LIMIT).await.unwrap();
+    let epoch = async || master.info("replication").await.unwrap().remove("insync_epoch").unwrap();
+    let before = epoch().await;
+    for _ in 0..20 {
+        set(master, "later").await;
+    }
+    assert_eq!(epoch().await, before);
+    played_disk::end(replica, "writes-hang");
+    played_disk::end(replica, "syncs-hang");
+    shows(master, "insync_replicas", "1").await;
 }
 
 #[tokio::test]

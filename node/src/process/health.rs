@@ -69,6 +69,7 @@ impl Watcher {
                 self.is_unfit_master = core.engine.replication.feed.insync.is_unfit_master();
             }
             let sickness = judge.judge(self.look(core.as_ref().map(|core| &core.engine)));
+            shared.aof.hangs.store(judge.holds_replies_up, Relaxed);
             if let Some(core) = &mut core {
                 let member = &mut core.engine.replication.feed.insync;
                 if member.sickness() != sickness {
@@ -167,6 +168,8 @@ struct Judge {
     stuck_loop: Streak,
     /// The number of looks for which the disk still counts as hanging.
     recovers_in: u32,
+    /// The last look has found an operation hanging that acknowledgements wait for.
+    holds_replies_up: bool,
 }
 
 impl Judge {
@@ -176,6 +179,7 @@ impl Judge {
         let sync_hangs = self.sync.count(signs.sync) >= sync_looks;
         let start_hangs = self.start.count(signs.start) >= PATIENT_LOOKS;
         let is_stuck = self.stuck_loop.count(signs.is_loop_stuck.then_some(0)) >= PATIENT_LOOKS;
+        self.holds_replies_up = write_hangs || (sync_hangs && signs.replies_wait_for_sync);
         self.recovers_in =
             if write_hangs || sync_hangs { RECOVERY_LOOKS } else { self.recovers_in.saturating_sub(1) };
         match signs.file_error {

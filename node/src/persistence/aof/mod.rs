@@ -100,6 +100,8 @@ pub struct Aof {
     pub(crate) writes: Activity,
     /// The syncs of the file's thread.
     pub(crate) syncs: Activity,
+    /// A write hangs, or a sync that acknowledgements wait for (`process/health.rs`).
+    pub(crate) hangs: AtomicBool,
     /// Held during a sync, and until its result is recorded. Of two syncs at once, the system tells only one of a failure.
     sync_turn: Mutex<()>,
     /// A pass over the files is reading the current increment (`reread.rs`).
@@ -153,6 +155,7 @@ impl Aof {
             synced_place: Mutex::default(),
             writes: Activity::default(),
             syncs: Activity::default(),
+            hangs: AtomicBool::new(false),
             sync_turn: Mutex::default(),
             is_being_read: AtomicBool::new(false),
             rewrite: AtomicBool::new(false),
@@ -179,6 +182,14 @@ impl Aof {
         if feed.is_filed() {
             self.commit.note_end(feed.stream().end());
         }
+    }
+
+    /// Whether the file is known to commit nothing for now.
+    pub(crate) fn is_stuck(&self) -> bool {
+        let commit = &self.commit;
+        self.hangs.load(Ordering::Relaxed)
+            || commit.has_failed_write()
+            || (commit.syncs_at_once() && commit.is_suspect())
     }
 
     fn is_open(&self) -> bool {

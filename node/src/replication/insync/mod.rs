@@ -215,7 +215,12 @@ pub(crate) fn hold_for_set(core: &mut Core, changed_at: Option<u64>) -> Hold {
 pub(crate) fn receipt(core: &Core, aof: &Aof) -> Option<Receipt> {
     let (config, replication) = (&core.engine.settings.config, &core.engine.replication);
     let mut receipt = replication.feed.insync.receipt(replication.feed.lineage().offset())?;
-    receipt.offset = receipt.offset.min(committed_offset(core, aof).unwrap_or(u64::MAX));
+    let committed = committed_offset(core, aof).unwrap_or(u64::MAX);
+    if committed < replication.feed.lineage().offset() && aof.is_stuck() {
+        // A replica counts as soon as it joins, so one that cannot catch up would hold the master's replies up again and again.
+        return None;
+    }
+    receipt.offset = receipt.offset.min(committed);
     let may_take_over = if config.cluster_enabled {
         !config.cluster_replica_no_failover
     } else {
