@@ -44,7 +44,7 @@ impl World {
             self.master_of(host) == Some(host) && self.has_file(host) && self.rng.random_bool(0.3);
         let damage = if is_silent { Damage::SilentLoss } else { *DETECTED.choose(&mut self.rng).unwrap() };
         let older = self.nodes[host].point();
-        // With `appendfsync always` a failed sync ends the node. Otherwise the node goes on, and is sick.
+        // The node may go on after a failed sync, and is sick then.
         if damage == Damage::FailedSync && self.rng.random() {
             self.fall_ill(host, Kind::FileFails, FOR_EVER);
         }
