@@ -15,7 +15,7 @@
 //!   the lock is free
 //! Reader::read                   the replica's writer gets the bytes after its offset 100, and sends them
 //! FileReader::read               the file's writer gets them with their database, and writes them
-//! Shared::on_disk.raise(729)     after the fsync; with `appendfsync always` the reply leaves now
+//! Commit::synced reaches 729     after the fsync; with `appendfsync always` the reply leaves now
 //! REPLCONF ACK 129 FACK 129      the replica has the write, and has it on its disk
 //! ```
 //!
