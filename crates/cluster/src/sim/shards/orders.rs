@@ -76,7 +76,9 @@ impl World {
                         self.enter_shard(host);
                     }
                     // CLUSTER RESET HARD gives a running node another id.
-                    self.nodes[host].id = Some(self.id(host).to_string());
+                    if let Some(bus) = self.bus(host) {
+                        self.nodes[host].id = Some(bus.id().to_string());
+                    }
                 }
                 Output::Follow { node, ip, port } => self.follow(host, node, (ip.to_string(), port)),
                 Output::Promote if node.is_master() => {}
