@@ -151,7 +151,12 @@ impl Data {
 
     /// Applies the master's change to database `db`, which has led to the data `after`.
     pub(crate) fn apply(&mut self, db: u32, after: Data) {
-        assert!(*after.changes.before() == self.changes, "a replica has other data than its master had");
+        assert!(
+            *after.changes.before() == self.changes,
+            "a replica with {:?} applies the change that leads to {:?}",
+            self.changes,
+            after.changes
+        );
         *self = Data { counts: self.counts, ..after };
         self.counts[db as usize] += 1;
     }

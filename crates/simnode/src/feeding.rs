@@ -68,6 +68,10 @@ impl Node {
     /// Makes one such change in each of the databases `dbs`, in one unit. Each takes `padding` more bytes in the stream.
     pub fn change_in(&mut self, now: Us, dbs: &[u32], padding: usize, edit: impl Fn(&mut Data)) {
         assert!(self.is_master(), "a replica has changed its data");
+        // A world may kill a node in the middle of a batch.
+        if !self.is_running {
+            return;
+        }
         self.now = now;
         if self.repl.feed.take_select_needed() {
             self.feeding.selected_db = None;
