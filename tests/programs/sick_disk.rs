@@ -66,6 +66,32 @@ async fn a_job_that_is_popped_on_a_full_disk_reaches_its_worker_when_there_is_ro
 }
 
 #[tokio::test]
+async fn a_replica_on_a_full_disk_does_not_keep_the_whole_stream_and_has_a_file_again_when_there_is_room() {
+    let (of_master, scratch) = (scratch(), scratch());
+    let (master, mut replica) = (node(&of_master).await, node(&scratch).await);
+    let () = replica.ask(&["REPLICAOF", "127.0.0.1", &master.addr().port().to_string()]).await.unwrap();
+    shows(&replica, "master_link_status", "up").await;
+    shows(&replica, "aof_rewrite_in_progress", "0").await;
+    played_disk::begin(&replica, "full");
+    let value = "v".repeat(1 << 20);
+    for _ in 0..200 {
+        let () = master.ask(&["SET", "k", &value]).await.unwrap();
+    }
+    let () = master.ask(&["SET", "last", "1"]).await.unwrap();
+    let has_all = async || replica.ask::<u8>(&["GET", "last"]).await.map_err(|error| error.to_string());
+    wait::calmly_until("the replica has the last write", LIMIT, has_all).await.unwrap();
+    let used: u64 = replica.info("memory").await.unwrap()["used_memory"].parse().unwrap();
+    assert!(used < 150 << 20, "{used}");
+    shows(&replica, "aof_last_bgrewrite_status", "err").await;
+    played_disk::end(&replica, "full");
+    shows(&replica, "aof_last_bgrewrite_status", "ok").await;
+    shows(&replica, "sickness", "").await;
+    drop(master);
+    replica.restart().await.unwrap();
+    assert_eq!(replica.ask::<u8>(&["GET", "last"]).await.unwrap(), 1);
+}
+
+#[tokio::test]
 async fn after_a_failed_sync_a_node_takes_writes_again_without_a_restart() {
     let scratch = scratch();
     let node = node(&scratch).await;

@@ -15,7 +15,7 @@ use crate::fault::Vital;
 use crate::shared::Shared;
 
 /// The unwritten bytes from which on a thread that serves waits for the disk after all, so that memory does not run out.
-const MOST_UNWRITTEN_BYTES: u64 = 64 << 20;
+pub(super) const MOST_UNWRITTEN_BYTES: u64 = 64 << 20;
 
 impl Aof {
     /// Writes the stream to the file, or has another thread do so.

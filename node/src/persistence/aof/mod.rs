@@ -339,7 +339,12 @@ pub(crate) fn follow_file(shared: &Shared, core: &mut Core) {
     take_directives(shared, core);
     let engine = &mut core.engine;
     let (appendonly, loads) = (engine.settings.config.appendonly, engine.dataset.loading != Loading::No);
+    // A replica cannot refuse writes, so it would keep all that a full disk does not take. It begins a new file instead.
+    let commit = &shared.aof.commit;
+    let is_left_behind =
+        commit.has_failed_write() && commit.unwritten() > flush::MOST_UNWRITTEN_BYTES && !engine.is_master();
     let file = &mut engine.figures.facts.persistence.file;
+    file.stale |= is_left_behind && file.mode == FileMode::On;
     if std::mem::take(&mut file.sync_wanted) && !shared.aof.commit.has_policy(AppendFsync::No) {
         let end = engine.replication.feed.stream().end();
         shared.aof.asked_for.store(end, Ordering::Release);
