@@ -92,6 +92,17 @@ fn write(scratch: &Scratch, name: &str, text: &str) {
 }
 
 #[tokio::test]
+async fn only_appendonly_no_turns_off_a_file_that_is_on_by_default() {
+    let node = Member::start(NODE, "hz 20", &[]).await;
+    for (declared, is_on) in
+        [("save 60 1", "1"), ("maxmemory-policy allkeys-lru", "1"), ("appendonly no", "0")]
+    {
+        node.reload(declared).await;
+        assert_eq!(node.field("aof_enabled").await, is_on, "{declared}");
+    }
+}
+
+#[tokio::test]
 async fn on_a_node_the_later_change_wins_and_the_role_is_no_setting() {
     let first = "hz 20\ntimeout 500\nsave 900 1\nreplicaof 127.0.0.1 1";
     let mut node = Member::start(NODE, first, &[]).await;

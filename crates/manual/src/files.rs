@@ -7,6 +7,7 @@ const FILES: &[(&[&str], &str)] = &[
     (&["dump.rdb.insync"], "The node's [membership of the in-sync set](in-sync.md#a-restart-with-all-data)."),
     (&["dump.rdb.lineage"], "Shows that the node has taken part in replication, for [the rejoin guard](last-copy.md#the-rejoin-guard). Only its existence counts."),
     (&["dump.rdb.newer"], "Shows whether the snapshot or the append-only file is the newer one after `appendonly` was changed at run time, so that [a start loads that one](troubleshooting.md#a-program-does-not-start)."),
+    (&["dump.rdb.older"], "Identifies the node's own snapshot if the configuration lacks `appendonly yes`, so that a start can tell it from a backup that was put there."),
     (&["dump.rdb.replica"], "Identifies the master that a replica has copied, so that the replica can protect [the last copy](last-copy.md) after a restart."),
     (&["dump.rdb.seal"], "Identifies the snapshot left at shutdown, so that the node notices if `dump.rdb` was replaced."),
     (&["dump.rdb.state", "sentinel.state"], "The role, the votes and the changed settings of a member with [`config-read-only yes`](#files-that-are-only-read). These files may hold passwords."),

@@ -59,7 +59,7 @@ pub struct Aside {
     /// The size of the master's snapshot that is being loaded, in bytes. The node needs as much room for its next file.
     pub(crate) incoming_bytes: AtomicU64,
     /// The node has started with `appendonly` off in its configuration (`newest.rs`).
-    pub(super) file_is_undeclared: AtomicBool,
+    pub(crate) file_is_undeclared: AtomicBool,
 }
 
 /// The queue of datasets to set aside. They are written one after the other, in the order in which they were given up.

@@ -159,7 +159,9 @@ pub fn load_dataset(shared: &Shared, dataset: Dataset) -> Result<Replayed, LoadE
         Dataset::AppendOnly => {
             // Compare the files' ages before loading, which may truncate the last increment and so make it newer
             // than the snapshot.
-            if config.aof_folder().is_ok_and(|folder| !folder.manifest().is_empty()) {
+            if super::older::is_named(&config) {
+                shared.aside.note_own(&file);
+            } else if config.aof_folder().is_ok_and(|folder| !folder.manifest().is_empty()) {
                 shared.aside.keep_newer_snapshot(&file, &config.dir.join(&config.appenddirname));
             }
             let replayed = load_append_only_file(shared, true)?;

@@ -9,6 +9,7 @@ pub mod healing;
 pub mod leftovers;
 pub mod load;
 pub mod newest;
+mod older;
 pub(crate) mod reload;
 pub(crate) mod reread;
 pub mod restore;

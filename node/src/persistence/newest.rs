@@ -4,8 +4,8 @@
 //! the older file. A node starts from the newer one, and keeps the older.
 //!
 //! - *The file was on, and the configuration has it off.* The node leaves `dump.rdb.newer` with the line
-//!   `append-only file`. Without that note the file may be another node's, or long out of use. With it, the times of the
-//!   files tell whether somebody has put a snapshot there since ([`is_newer`]).
+//!   `append-only file`. Without that note the file may be another node's, or long out of use. With it, the file is loaded
+//!   unless somebody has put a snapshot there since (`older.rs`).
 //! - *The file was off, and the configuration has it on.* A newer snapshot may also be a backup that somebody has copied
 //!   in, and that must not be loaded unasked. So a node that saves beside a file that is off writes the note anew. It then
 //!   lists the parts of the append-only file with their sizes, and counts until one of them changes.
@@ -17,10 +17,14 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
 
 use redoubt_engine::config::Config;
+use redoubt_engine::facts::FileMode;
+use redoubt_persist::rdb::RdbError;
 use redoubt_wire::replace::replace;
 use redoubt_wire::{input, warning};
 
 use super::aside::is_newer;
+use super::load::Trailer;
+use super::older::{self, Snapshot};
 use super::save::rdb_file;
 use super::{restore, unasked};
 use crate::shared::Shared;
@@ -52,6 +56,8 @@ pub enum Overlooked {
     Continued,
     /// The configuration says `appendonly no`, so the node only loads the file.
     Loaded,
+    /// The node's folder is not writable, so it only loads the file.
+    ReadOnly,
 }
 
 impl Overlooked {
@@ -59,10 +65,13 @@ impl Overlooked {
     /// restore.
     pub fn find(config: &mut Config, said: Said, restores: bool) -> Overlooked {
         let is_stated = said == Said::AppendOnly;
+        let mut is_read_only = false;
         if said == Said::Nothing {
             let Err(obstacle) = unasked::claim_folder(config) else {
-                if let Some(parts) = parts(config).filter(|_| unasked::prefers_snapshot(config)) {
-                    write_note(&note_path(config), &parts);
+                match parts(config) {
+                    Some(parts) if prefers_snapshot(config) => write_note(&note_path(config), &parts),
+                    Some(_) => {}
+                    None => drop(fs::remove_file(note_path(config))),
                 }
                 return Overlooked::Unasked;
             };
@@ -73,6 +82,7 @@ impl Overlooked {
             if matches!(obstacle, unasked::Obstacle::Shared) {
                 return Overlooked::None;
             }
+            is_read_only = matches!(obstacle, unasked::Obstacle::ReadOnly);
         }
         if config.appendonly {
             return Overlooked::Declared;
@@ -82,7 +92,7 @@ impl Overlooked {
         }
         let (snapshot, folder) = (rdb_file(config), config.dir.join(&config.appenddirname));
         let has_newest = match snapshot.try_exists() {
-            Ok(true) => !is_outdated(config) && is_newer(&snapshot, &folder).is_ok_and(|is_newer| !is_newer),
+            Ok(true) => !is_snapshot_newer(config),
             // A configuration that turns all persistence off asks for an empty start.
             Ok(false) => !(is_stated && config.save.is_empty()),
             Err(_) => false,
@@ -100,6 +110,9 @@ impl Overlooked {
             return Overlooked::None;
         }
         config.appendonly = true;
+        if is_read_only {
+            return Overlooked::ReadOnly;
+        }
         let then = match is_stated {
             true => "It is not written from then on, since the configuration says 'appendonly no'",
             false => "It stays on, so write 'appendonly yes' into the configuration",
@@ -114,24 +127,57 @@ impl Overlooked {
     /// Ends the start, when the data are loaded.
     pub fn conclude(self, shared: &Shared) {
         shared.aside.file_is_undeclared.store(self != Overlooked::Declared, Ordering::Relaxed);
-        let mut core = shared.lock();
-        if self == Overlooked::Declared && is_noted(&core.engine.settings.config) {
+        let config = shared.lock().engine.settings.config.clone();
+        match self {
             // From now on, whoever turns the file off in the configuration means that.
-            drop(fs::remove_file(note_path(&core.engine.settings.config)));
+            Overlooked::Declared => {
+                if is_noted(&config) {
+                    let _ = fs::remove_file(note_path(&config));
+                }
+                let _ = fs::remove_file(older::path(&config));
+            }
+            Overlooked::None | Overlooked::ReadOnly => {}
+            Overlooked::Unasked | Overlooked::Continued => {
+                keep_doubtful_snapshot(shared, &config);
+                // A line that is added to the configuration may turn the file off without meaning to.
+                note_file_is_newer(&config);
+            }
+            Overlooked::Loaded => {
+                keep_doubtful_snapshot(shared, &config);
+                let mut core = shared.lock();
+                core.engine.settings.config.appendonly = false;
+                let _ = shared.deliver(&mut core);
+            }
         }
-        if self == Overlooked::Unasked && !is_noted(&core.engine.settings.config) {
-            // A line that is added to the configuration may turn the file off without meaning to.
-            write_note(&note_path(&core.engine.settings.config), FILE_IS_NEWER);
+    }
+}
+
+/// Whether the snapshot has newer data than the append-only file, or was put there after it.
+fn is_snapshot_newer(config: &Config) -> bool {
+    let snapshot = rdb_file(config);
+    is_outdated(config)
+        || match older::read(config) {
+            Some(Snapshot::Named | Snapshot::Interrupted) => false,
+            // The node's own snapshot looks like another one too, once its end is damaged.
+            Some(Snapshot::Other) => {
+                matches!(Trailer::of_file(&snapshot), Ok(Trailer::Right | Trailer::Absent))
+            }
+            None => is_newer(&snapshot, &config.dir.join(&config.appenddirname)).unwrap_or(true),
         }
-        if matches!(self, Overlooked::Declared | Overlooked::Unasked | Overlooked::None) {
-            return;
-        }
-        // Times can mislead, as after a copy of the whole folder. So the snapshot is kept when a save replaces it.
-        shared.aside.disown(&rdb_file(&core.engine.settings.config));
-        if self == Overlooked::Loaded {
-            core.engine.settings.config.appendonly = false;
-            let _ = shared.deliver(&mut core);
-        }
+}
+
+/// Whether a node whose configuration says nothing starts from the snapshot. Without any note, the append-only file may be
+/// long out of use, whatever its times say.
+fn prefers_snapshot(config: &Config) -> bool {
+    let is_unknown = !is_noted(config) && older::read(config).is_none();
+    rdb_file(config).exists()
+        && (is_unknown || restore::is_declared_for_snapshot(config) || is_snapshot_newer(config))
+}
+
+/// Makes a save keep the snapshot, unless the node has loaded it or knows that the append-only file has all of it.
+fn keep_doubtful_snapshot(shared: &Shared, config: &Config) {
+    if is_noted(config) && !older::is_named(config) {
+        shared.aside.disown(&rdb_file(config));
     }
 }
 
@@ -142,6 +188,13 @@ fn is_noted(config: &Config) -> bool {
 /// Notes that the append-only file has just got its first base, if the configuration had it off. Blocks.
 pub(super) fn note_first_base(shared: &Shared, config: &Config) {
     if shared.aside.file_is_undeclared.load(Ordering::Relaxed) {
+        note_file_is_newer(config);
+    }
+}
+
+fn note_file_is_newer(config: &Config) {
+    older::write(config);
+    if !is_noted(config) {
         write_note(&note_path(config), FILE_IS_NEWER);
     }
 }
@@ -161,8 +214,41 @@ pub(super) fn is_outdated(config: &Config) -> bool {
     parts(config) == Some(noted) && rdb_file(config).is_file()
 }
 
+/// Calls `replace`, which puts another snapshot in place, and notes whether that is newer than the append-only file. Blocks.
+///
+/// # Errors
+/// The error that `replace` returns, or the note cannot be written.
+pub(super) fn note_save<T, E: From<RdbError>>(
+    shared: &Shared,
+    replace: impl FnOnce() -> Result<T, E>,
+) -> Result<T, E> {
+    let (config, is_file_whole) = {
+        let engine = &shared.lock().engine;
+        let file = &engine.figures.facts.persistence.file;
+        (engine.settings.config.clone(), file.mode == FileMode::On && !file.stale)
+    };
+    // The snapshot of a second node in the folder must not hide the writes of the first.
+    let is_second = !config.appendonly && older::read(&config).is_some() && {
+        shared.aof.wait_closed();
+        unasked::is_file_in_use(&config)
+    };
+    let is_older = is_second || (is_file_whole && shared.aside.file_is_undeclared.load(Ordering::Relaxed));
+    if is_older {
+        let failed = |source| RdbError::Io { doing: "Can't write", path: older::path(&config), source };
+        older::begin_save(&config).map_err(failed)?;
+    }
+    let replaced = replace()?;
+    if is_older {
+        older::write(&config);
+    }
+    if !is_second {
+        note_outdated_file(shared);
+    }
+    Ok(replaced)
+}
+
 /// Notes whether the snapshot that was just put in place has outdated an append-only file. Blocks.
-pub(super) fn note_save(shared: &Shared) {
+fn note_outdated_file(shared: &Shared) {
     let config = shared.lock().engine.settings.config.clone();
     let (path, mut outdated) = (note_path(&config), None);
     if !config.appendonly {

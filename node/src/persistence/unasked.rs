@@ -5,15 +5,13 @@
 //! configuration.
 
 use std::fs::File;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use nix::sys::statvfs::statvfs;
 use nix::unistd::{AccessFlags, access};
 use redoubt_engine::config::Config;
 use redoubt_persist::rdb::is_being_written;
 
-use super::aside::is_newer;
-use super::restore;
 use super::save::rdb_file;
 
 /// The room that a first append-only file needs besides its base.
@@ -34,13 +32,10 @@ pub(super) enum Obstacle {
 
 /// Takes the node's folder for its append-only file, for as long as the process lives.
 pub(super) fn claim_folder(config: &Config) -> Result<(), Obstacle> {
-    let is_written = |path: PathBuf| File::open(path).is_ok_and(|file| is_being_written(&file));
     // A damaged manifest is reported when the file is loaded.
-    let last =
-        config.aof_folder().map(|folder| folder.manifest().parts().last().map(|part| folder.path_of(part)));
-    let is_first = matches!(last, Ok(None));
+    let is_first = config.aof_folder().is_ok_and(|folder| folder.manifest().is_empty());
     let folder = File::open(&config.dir).map_err(|_| Obstacle::ReadOnly)?;
-    if last.ok().flatten().is_some_and(is_written) || is_being_written(&folder) {
+    if is_file_in_use(config) || is_being_written(&folder) {
         return Err(Obstacle::Shared);
     }
     access(&config.dir, AccessFlags::W_OK).map_err(|_| Obstacle::ReadOnly)?;
@@ -59,11 +54,9 @@ pub(super) fn claim_folder(config: &Config) -> Result<(), Obstacle> {
     Ok(())
 }
 
-/// Whether the snapshot has newer data than the append-only file, or was put there to be loaded.
-pub(super) fn prefers_snapshot(config: &Config) -> bool {
-    let (snapshot, folder) = (rdb_file(config), config.dir.join(&config.appenddirname));
-    // A save gives the file's folder the time of its snapshot, which lacks the writes that came meanwhile.
-    let modified = |path: &Path| path.metadata().and_then(|found| found.modified()).ok();
-    let is_own = modified(&snapshot) == modified(&folder);
-    restore::is_declared_for_snapshot(config) || (!is_own && is_newer(&snapshot, &folder).unwrap_or(false))
+/// Whether a node that runs is writing the append-only file.
+pub(super) fn is_file_in_use(config: &Config) -> bool {
+    let Ok(folder) = config.aof_folder() else { return false };
+    let last = folder.manifest().parts().last().map(|part| folder.path_of(part));
+    last.is_some_and(|path| File::open(path).is_ok_and(|file| is_being_written(&file)))
 }

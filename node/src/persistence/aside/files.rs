@@ -17,14 +17,13 @@ use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::Ordering;
 
 use nix::fcntl::{FcntlArg, fcntl};
 use nix::libc;
 use redoubt_engine::config::Config;
 use redoubt_engine::facts::FileMode;
 use redoubt_persist::aof::{Folder, FolderError};
-use redoubt_persist::rdb::{RdbError, temporary_name};
+use redoubt_persist::rdb::RdbError;
 use redoubt_wire::{notice, warning};
 
 use super::{Aside, prepare_to_replace_files};
@@ -276,16 +275,10 @@ pub fn replace_snapshot<T, E: From<RdbError>>(
         let is_on = engine.figures.facts.persistence.file.mode == FileMode::On;
         is_on.then(|| engine.settings.config.dir.join(&engine.settings.config.appenddirname))
     };
-    if let Some(folder) = covering().filter(|_| shared.aside.file_is_undeclared.load(Ordering::Relaxed)) {
-        // After a crash right behind the renaming, the start must not prefer this snapshot, which lacks the latest writes.
-        let noted = note_covered(&path.with_file_name(temporary_name()), &folder);
-        let _ = noted.and_then(|()| File::open(&folder)?.sync_all());
-    }
-    let replaced = replace();
+    let replaced = newest::note_save(shared, replace);
     if replaced.is_ok() {
         shared.aside.note_own(path);
         shared.aside.known.lock().claim = claim(path);
-        newest::note_save(shared);
     }
     if let (Some(folder), Ok(_)) = (covering(), &replaced) {
         // Ignore a failure to mark the snapshot as covered: it only costs a needless warning at the next start.

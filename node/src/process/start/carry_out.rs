@@ -111,6 +111,9 @@ impl Found {
             }
             _ => {}
         }
+        if self.is_read_only {
+            shared.lock().engine.settings.config.appendonly = false;
+        }
         if has_files && start.repair != Repair::KeepDamagedFiles {
             open_file_at_start(shared)?;
         }

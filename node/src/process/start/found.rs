@@ -24,6 +24,8 @@ pub(super) struct Found {
     pub memory_fault: Option<String>,
     /// `dump.rdb.replica`, and its path.
     pub replica: (damaged::Found<replica_file::Record>, PathBuf),
+    /// The node can load its append-only file, but not go on writing it.
+    pub is_read_only: bool,
 }
 
 impl Found {
@@ -64,6 +66,7 @@ impl Found {
         let refusal = |MayHaveSet| unreadable(config, memory_fault.as_deref().unwrap_or_default());
         let plan = start::judge(&evidence).map_err(refusal)?;
         Ok(Found {
+            is_read_only: false,
             evidence,
             plan,
             dataset,

@@ -73,7 +73,8 @@ pub(super) async fn run(
     // Inspect the stored files only now: in a cluster the node learns its role from `nodes.conf`.
     let overlooked = Overlooked::find(&mut config, said, restores);
     let mark = Mark::open(&config);
-    let found = Found::read(&config, &mark, restores)?;
+    let mut found = Found::read(&config, &mark, restores)?;
+    found.is_read_only = overlooked == Overlooked::ReadOnly;
     leftovers::clear_snapshots(&config);
     let rewrites = leftovers::clear_rewrites(config.clone(), config_file.clone());
     let (control, requests) = tokio::sync::mpsc::unbounded_channel();

@@ -8,6 +8,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use redoubt_engine::acl::CATALOG;
@@ -15,7 +16,7 @@ use redoubt_engine::config::{Config, Rules, is_of_network, key_of, row};
 use redoubt_engine::load::Loading;
 use redoubt_insync::Settings;
 use redoubt_wire::directives::declared::{Wait, read_again};
-use redoubt_wire::directives::from_start;
+use redoubt_wire::directives::{Values, from_start};
 use redoubt_wire::{notice, warning};
 use tokio::signal::unix::Signal;
 
@@ -80,7 +81,16 @@ impl Declared {
         let _turn = shared.settings.rewriting.lock();
         let mut core = shared.lock();
         let (mut ledger, mut config) = (ledger_of(&mut core).clone(), core.engine.settings.config.clone());
-        let values = setup.config.settings().into_iter().chain(fixed(&setup.directives)).collect();
+        let mut values =
+            Values::from_iter(setup.config.settings().into_iter().chain(fixed(&setup.directives)));
+        // As at a start, only `appendonly no` turns off a file that is on by default.
+        if config.appendonly
+            && shared.aside.file_is_undeclared.load(Ordering::Relaxed)
+            && !setup.directives.iter().any(|line| line.name == "appendonly")
+            && let Some(lines) = ledger.declaration().get("appendonly")
+        {
+            values.insert("appendonly".into(), lines.clone());
+        }
         let mut due = ledger.redeclare(values, config.settings());
         let wanted = ledger.overlay(&setup.directives, &key_of).and_then(|all| wanted_config(&ledger, &all));
         let wanted = wanted.map_err(|error| error.brief())?;
