@@ -56,6 +56,11 @@ impl ReplicaLink {
                 self.log(Level::Warning, format!("Unable to AUTH to MASTER: {text}"));
                 self.retry_later(now_ms);
             }
+            // Such a master may close the connection at the next command, which is too long for a client without a login.
+            State::Handshake(Step::Port) if line.starts_with(b"-NOAUTH") => {
+                self.log(Level::Warning, format!("The master asks for a password: {text} Check masterauth."));
+                self.retry_later(now_ms);
+            }
             // A master cannot describe its data before it has loaded its files.
             State::Handshake(Step::Version) if line.starts_with(b"-LOADING") => {
                 self.log(

@@ -135,6 +135,16 @@ fn the_handshake_says_who_we_are() {
 }
 
 #[test]
+fn a_missing_password_ends_the_attempt_and_is_named() {
+    let mut bench = Bench::new(true, |_| {});
+    bench.link.connected(1);
+    bench.receive(2, "-NOAUTH Authentication required.\r\n");
+    bench.receive(3, "-NOAUTH Authentication required.\r\n");
+    assert_eq!(bench.outputs().last().map(String::as_str), Some("Close"));
+    assert!(bench.log.iter().any(|line| line.ends_with("Check masterauth.")), "{:?}", bench.log);
+}
+
+#[test]
 fn a_refused_password_ends_the_attempt() {
     let mut bench = Bench::new(true, |config| config.password = Some(Secret(b"wrong".to_vec())));
     bench.link.connected(1);
