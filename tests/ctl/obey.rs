@@ -25,6 +25,8 @@ const LIMIT: Duration = Duration::from_secs(180);
 const MOST_COMMANDS: usize = 5;
 const TIMEOUT_MS: u64 = 5000;
 const LINES: [&str; 3] = ["target-sync-replicas 1", "appendonly yes", "repl-diskless-sync-delay 0"];
+/// Without a sync before each reply, no node can prove after a crash that it has every write.
+const UNSYNCED: &str = "appendfsync everysec";
 
 fn words_of(act: &Value) -> Vec<&str> {
     act["words"].as_array().unwrap().iter().map(|word| word.as_str().unwrap()).collect()
@@ -412,7 +414,7 @@ async fn recover_forgets_nobody_while_the_successor_cannot_write_its_files() {
     assert_eq!(obey(&entry, serves).await, ["recover"]);
 }
 
-/// Makes all servers crash at once, and starts them again. No node can then prove that it has every write.
+/// Makes all servers crash at once, and starts them again.
 async fn restart_all(mut servers: Vec<&mut Server>) {
     lose(servers.iter_mut().map(|server| &mut **server), |_| true);
     for server in servers {
@@ -422,7 +424,8 @@ async fn restart_all(mut servers: Vec<&mut Server>) {
 
 #[tokio::test]
 async fn with_our_sentinel_service_returns_with_the_data_after_all_hosts_have_crashed() {
-    let (hosts, adapt) = (Hosts::default(), |_, node| LINES.into_iter().fold(node, ServerSpec::line));
+    let hosts = Hosts::default();
+    let adapt = |_, node| LINES.into_iter().fold(node, ServerSpec::line).line(UNSYNCED);
     let mut deployment = hosts.under_sentinels(&[1, 2, 3], &[1, 2, 3], TIMEOUT_MS, adapt).await;
     let entry = deployment.sentinels[0].addr().to_string();
     obey(&entry, is_whole).await;
@@ -436,7 +439,7 @@ async fn with_our_sentinel_service_returns_with_the_data_after_all_hosts_have_cr
 
 #[tokio::test]
 async fn a_cluster_returns_with_the_data_after_all_hosts_have_crashed() {
-    let shape = Shape { node_timeout_ms: TIMEOUT_MS, ..Shape::of(&node(), 1, 2) };
+    let shape = Shape { node_timeout_ms: TIMEOUT_MS, ..Shape::of(&node(), 1, 2) }.line(UNSYNCED);
     let hosts = Hosts::default();
     let mut cluster = hosts.cluster(&LINES.into_iter().fold(shape, Shape::line), &[1, 2, 3]).await;
     let entry = cluster.nodes[2].addr().to_string();
