@@ -221,6 +221,16 @@ async fn a_missing_password_is_not_taken_for_an_older_epoch() {
 }
 
 #[tokio::test]
+async fn a_missing_right_is_not_taken_for_an_older_epoch() {
+    let Pair { master, replica, _scratch } = pair("1,0,0", &[]).await;
+    assert_eq!(say(&master, "ACL SETUSER limited on >x +ping +psync").await, "OK");
+    assert_eq!(say(&replica, "CONFIG SET masteruser limited masterauth x").await, "OK");
+    assert_eq!(say(&replica, "CLIENT KILL TYPE master").await, "1");
+    logs(&replica, "the rights of masteruser").await;
+    assert!(!replica.log().contains("FORGET"));
+}
+
+#[tokio::test]
 async fn a_copy_does_not_outlive_the_repair_of_its_append_only_file() {
     let Pair { mut master, replica: _replica, _scratch } =
         pair("1,0,0", &["appendonly yes", "appendfsync always"]).await;
