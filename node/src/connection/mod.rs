@@ -227,10 +227,8 @@ impl<S: Socket> Connection<S> {
             }
             let (turn, fed) = self.turn();
             if fed {
-                // Let other ready connections execute first, so that one write to each replica serves all; the writes
-                // acknowledged below are in the replicas' sockets by then.
-                tokio::task::yield_now().await;
-                self.client.shared.flush_replicas();
+                // The writes that are acknowledged below are in the replicas' sockets by then.
+                self.client.shared.flush_together().await;
                 if let (Some(delay), None) = (write_delay(&self.client.shared, self.client.id), &self.replica)
                 {
                     Box::pin(sleep(delay)).await;

@@ -6,7 +6,7 @@
 use std::collections::VecDeque;
 use std::future::Future;
 use std::io;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use redoubt_engine::config::Config;
 use redoubt_insync::Site;
 use redoubt_net::stream::Stream;
 use redoubt_net::tls::Certificates;
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncReadExt, AsyncWrite};
 
 const READ_BYTES: usize = 64 * 1024;
 /// TCP doubles its pause after each retransmission, so a connection can stay dead after a cut for as long as the cut has lasted. A
@@ -171,13 +171,9 @@ impl Socket {
         let Socket::Up(stream) = self else { return Poll::Pending };
         // Check readiness first: that is cheaper than growing the buffer.
         ready!(stream.poll_read_ready(cx)).map_err(|error| reason(&error))?;
-        let filled = into.len();
-        into.resize(filled + room, 0);
-        let mut buf = ReadBuf::new(&mut into[filled..]);
-        let result = Pin::new(stream).poll_read(cx, &mut buf);
-        let n = buf.filled().len();
-        into.truncate(filled + n);
-        ready!(result).map_err(|error| reason(&error))?;
+        into.reserve(room);
+        let read = pin!(stream.take(room as u64).read_buf(into)).poll(cx);
+        let n = ready!(read).map_err(|error| reason(&error))?;
         Poll::Ready(if n == 0 { Err(CLOSED.into()) } else { Ok(n) })
     }
 }

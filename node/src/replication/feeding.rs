@@ -213,6 +213,7 @@ fn carry_out(core: &mut Core, output: FeedOutput) {
         FeedOutput::Append(commands) => {
             let now_ms = core.engine.monotonic_ms();
             core.engine.replication.feed.append_bare(now_ms, commands);
+            core.feeding.replicas.values().for_each(|fed| fed.writer.hurry());
         }
         FeedOutput::Close { replica, reason } => close_replica(core, replica, reason),
         FeedOutput::Log(line) => line.write(),

@@ -13,8 +13,8 @@
 //! execute, and the first to continue afterwards writes for all.
 //!
 //! A spare of an in-sync set is the exception, since no reply waits for it. Under sustained load, its own task sends it
-//! what has gathered every two milliseconds. That saves both nodes most of their wake-ups. A burst of a few writes reaches
-//! it at once, since their client may read from it next.
+//! what has gathered every ten milliseconds. That saves both nodes most of their wake-ups, and the spare most of its syncs.
+//! A burst of a few writes reaches it at once, since their client may read from it next, and so does the request of a WAIT.
 
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
@@ -37,7 +37,9 @@ const TURN_BYTES: u64 = 1 << 20;
 const QUEUE_BYTES: usize = 512 * 1024;
 
 /// The time for which the stream gathers before it is sent to a busy master's spare.
-const GATHERING: Duration = Duration::from_millis(2);
+const GATHERING: Duration = Duration::from_millis(10);
+/// The longest pause between writes that come in quick succession.
+const QUICK: Duration = Duration::from_millis(4);
 /// The time for which writes have to come in quick succession before the stream gathers.
 const SUSTAINED: Duration = Duration::from_millis(20);
 
@@ -162,7 +164,7 @@ impl State {
         self.flush(TURN_BYTES);
         if self.is_spare && self.written > before {
             let now = Instant::now();
-            let since = self.busy.filter(|(_, last)| now - *last < GATHERING).map_or(now, |(first, _)| first);
+            let since = self.busy.filter(|(_, last)| now - *last < QUICK).map_or(now, |(first, _)| first);
             (self.busy, self.gathers) = (Some((since, now)), now - since >= SUSTAINED);
             if self.gathers {
                 self.wake();
@@ -273,6 +275,12 @@ impl ReplicaWriter {
     /// Sets whether the replica is a spare of the in-sync set.
     pub fn set_spare(&self, is_spare: bool) {
         self.state.lock().is_spare = is_spare;
+    }
+
+    /// Makes the next flush send all that has gathered for a spare, since somebody waits for its answer.
+    pub fn hurry(&self) {
+        let mut state = self.state.lock();
+        (state.busy, state.gathers, state.gathering_ends) = (None, false, None);
     }
 
     fn settle(&self, mut state: MutexGuard<'_, State>) {
@@ -395,7 +403,7 @@ mod tests {
         let gather = || {
             while !writer.state.lock().gathers {
                 is_sent();
-                std::thread::sleep(GATHERING / 10);
+                std::thread::sleep(QUICK / 20);
             }
             assert!(!is_sent());
         };
@@ -405,6 +413,9 @@ mod tests {
             if writer.written() == backlog.end() { Poll::Ready(()) } else { Poll::Pending }
         })
         .await;
+        gather();
+        writer.hurry();
+        assert!(is_sent(), "a WAIT is not kept waiting");
         gather();
         writer.set_spare(false);
         assert!(is_sent() && is_sent());

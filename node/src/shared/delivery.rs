@@ -4,6 +4,8 @@
 //! client. Only this file calls functions of higher floors.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::SeqCst;
 
 use redoubt_engine::Engine;
 use redoubt_engine::changes::Awaits;
@@ -33,6 +35,13 @@ pub struct Delivered {
     pub fed: bool,
     /// The hold that the batch's replies wait for.
     pub hold: Option<Hold>,
+}
+
+/// The numbers of the last flush that has begun, and of the latest among those that have ended.
+#[derive(Debug, Default)]
+pub(super) struct Flushes {
+    begun: AtomicU64,
+    ended: AtomicU64,
 }
 
 impl Shared {
@@ -92,8 +101,21 @@ impl Shared {
     /// Writes the stream's new bytes to where they must be before any client learns of them: to the append-only file,
     /// and to the replicas. See `replication/writer.rs` for the order of this and replies.
     pub fn flush_replicas(&self) {
+        let number = self.flushes.begun.fetch_add(1, SeqCst) + 1;
         self.aof.flush();
         self.replicas.flush();
+        self.flushes.ended.fetch_max(number, SeqCst);
+    }
+
+    /// Like [`Shared::flush_replicas`], but lets the other ready connections execute first, so that one flush serves all.
+    pub async fn flush_together(&self) {
+        let before = self.flushes.begun.load(SeqCst);
+        tokio::task::yield_now().await;
+        // Among many clients, the next round begins before all of this one have continued. If each of them flushed what
+        // has come since, writes and syncs would serve only a few commands.
+        if self.flushes.ended.load(SeqCst) <= before {
+            self.flush_replicas();
+        }
     }
 
     /// Routes one output. Bytes for a client wait for `hold`, as the replies of its batch do.
@@ -219,5 +241,33 @@ impl Core {
                 self.weigh_client(client);
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+    use std::task::{Context, Waker};
+
+    use redoubt_engine::config::Config;
+
+    use super::*;
+    use crate::testing::Stage;
+
+    #[tokio::test]
+    async fn one_flush_serves_all_that_have_written_before_it_and_no_later_one() {
+        let stage = Stage::new(Config::default());
+        let (shared, cx) = (&stage.shared, &mut Context::from_waker(Waker::noop()));
+        let before = shared.flushes.begun.load(SeqCst);
+        let flushes = || shared.flushes.begun.load(SeqCst) - before;
+        let (mut first, mut second) = (pin!(shared.flush_together()), pin!(shared.flush_together()));
+        assert!(first.as_mut().poll(cx).is_pending() && second.as_mut().poll(cx).is_pending());
+        first.await;
+        let mut later = pin!(shared.flush_together());
+        assert!(later.as_mut().poll(cx).is_pending());
+        second.await;
+        assert_eq!(flushes(), 1);
+        later.await;
+        assert_eq!(flushes(), 2);
     }
 }

@@ -55,6 +55,7 @@ pub(crate) const SLOW_COMMANDS: u32 = 4;
 pub struct Shared {
     core: Mutex<Core>,
     fairness: Fairness,
+    flushes: delivery::Flushes,
     lock_priority: LockPriority,
     /// The second core, to which a slow script lends the engine.
     pub(crate) busy_script: BusyScript,
@@ -172,6 +173,7 @@ impl Shared {
         let aof = Aof::new(core.engine.figures.facts.persistence.file.figures.clone());
         Shared {
             core: Mutex::new(core),
+            flushes: delivery::Flushes::default(),
             fairness: Fairness::default(),
             lock_priority: LockPriority::default(),
             busy_script: BusyScript::default(),
