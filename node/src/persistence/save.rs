@@ -13,11 +13,10 @@ use redoubt_engine::facts::Purpose;
 use redoubt_engine::load::Loading;
 use redoubt_engine::snapshot::Snapshot;
 use redoubt_persist::aof::BaseFormat;
-use redoubt_persist::rdb::{
-    FileOptions, Preamble, RdbError, RdbFileWriter, RdbWriter, Replication, WriteOptions,
-};
+use redoubt_persist::rdb::{Preamble, RdbError, RdbFileWriter, RdbWriter, Replication, WriteOptions};
 use redoubt_wire::{notice, warning};
 
+use super::aof::is_filed;
 use super::aside::replace_snapshot;
 use super::snapshot_point::{is_cut, release_snapshot_point, set_goes_first, take_snapshot_point};
 use crate::clock;
@@ -30,6 +29,10 @@ const RETRY_SECS: i64 = 5;
 
 /// The interval at which a delayed save checks whether the delay still applies, in µs.
 const DELAY_US: u64 = 50_000;
+
+/// The sleep after each step of a walk while replies wait for syncs. A sync passes through several threads, also the
+/// kernel's, and each may find its processor taken by a walk that never sleeps.
+const NAP_FOR_SYNCS_NS: u64 = 100_000;
 
 /// The number of FLUSHALL's attempts to save. The pauses between them double, to 8 s in all.
 const FLUSH_ATTEMPTS: u32 = 13;
@@ -80,7 +83,7 @@ struct Save {
     /// The folder and the name of the RDB file.
     dir: PathBuf,
     name: String,
-    options: FileOptions,
+    incremental_fsync: bool,
     /// The dataset's count of changes at the snapshot point.
     dirty: u64,
     /// The save was started because it was scheduled.
@@ -182,7 +185,8 @@ fn finish_save(shared: &Shared, save: Save, background: bool) -> Result<(), Save
 }
 
 fn write_out(shared: &Shared, save: Save) -> Result<u64, SaveError> {
-    let Save { mut snapshot, dir, name, options, cancel, .. } = save;
+    let Save { mut snapshot, dir, name, incremental_fsync, cancel, .. } = save;
+    let options = shared.aof.file_options(incremental_fsync);
     let mut file = RdbFileWriter::create(&dir, &options).inspect_err(|_| abandon_snapshot(shared))?;
     walk(shared, &mut snapshot, &cancel, &mut |chunk: &[u8]| file.write(chunk).map_err(SaveError::from))?;
     file.write(&snapshot.finish())?;
@@ -204,6 +208,7 @@ pub fn walk<E: From<Cancelled>>(
     let _vital = Vital::new("a snapshot");
     let (mut delay, mut keys) = (Delay::default(), 0);
     let mut courtesy = Courtesy::PRESSED;
+    let may_linger = may_linger(&shared.lock());
     loop {
         let asked_ns = clock::monotonic_ns();
         let mut began_ns = asked_ns;
@@ -231,6 +236,9 @@ pub fn walk<E: From<Cancelled>>(
             }
         };
         courtesy.after(locked_ns, commands, clock::nap);
+        if may_linger && shared.aof.awaited_syncs.are_expected(Instant::now()) {
+            clock::nap(NAP_FOR_SYNCS_NS);
+        }
         match u64::try_from(delay_us) {
             Ok(us) if us > 0 => delay_save(shared, keys * us, cancel),
             _ => delay.after(keys, delay_us, cancel),
@@ -239,6 +247,11 @@ pub fn walk<E: From<Cancelled>>(
             return Ok(());
         }
     }
+}
+
+/// Whether the running snapshot may take longer for the sake of clients: the data lack no copy until it ends.
+fn may_linger(core: &Core) -> bool {
+    is_filed(core) && !core.engine.figures.facts.persistence.cuts_for(Purpose::Replicas)
 }
 
 /// Delays a save by `left_us`, or until the directive that asks for it is reset.
@@ -345,7 +358,7 @@ fn begin_save(core: &mut Core) -> Result<Save, SaveError> {
         snapshot,
         dir: config.dir.clone(),
         name: config.dbfilename.clone(),
-        options: FileOptions { incremental_fsync: config.rdb_save_incremental_fsync },
+        incremental_fsync: config.rdb_save_incremental_fsync,
         dirty: core.engine.figures.stats.dirty,
         scheduled,
         cancel,

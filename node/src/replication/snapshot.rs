@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use redoubt_engine::facts::Purpose;
 use redoubt_engine::snapshot::Snapshot;
-use redoubt_persist::rdb::{FileOptions, RdbError, RdbFileWriter};
+use redoubt_persist::rdb::{RdbError, RdbFileWriter};
 use redoubt_replication::feed::{ReplicaId, SnapshotTarget};
 use redoubt_replication::options::RdbFilter;
 use redoubt_wire::{notice, warning};
@@ -175,7 +175,7 @@ impl Job {
     fn write_to_file(&mut self, shared: &Shared) -> Result<File, Failed> {
         let (options, dir, name, discard) = {
             let config = &shared.lock().engine.settings.config;
-            let options = FileOptions { incremental_fsync: config.rdb_save_incremental_fsync };
+            let options = shared.aof.file_options(config.rdb_save_incremental_fsync);
             (
                 options,
                 config.dir.clone(),

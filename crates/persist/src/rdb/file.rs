@@ -4,23 +4,25 @@
 use std::fs::{self, File, TryLockError};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Instant;
 
 use super::error::RdbError;
-
-/// With incremental syncing, how many bytes may wait in the page cache.
-pub const SYNC_EVERY_BYTES: u64 = 4 << 20;
+use super::pace::{AwaitedSyncs, Pace};
 
 /// Options for writing an RDB file to disk.
 #[derive(Debug, Clone)]
 pub struct FileOptions {
-    /// Whether to sync every 4 MiB, so that the last sync has little left to do and other I/O is not held up
+    /// Whether to sync every 4 MiB at least, so that the last sync has little left to do and other I/O is not held up
     /// (`rdb-save-incremental-fsync`).
     pub incremental_fsync: bool,
+    /// The syncs that this file must not hold up.
+    pub awaited: Arc<AwaitedSyncs>,
 }
 
 impl Default for FileOptions {
     fn default() -> Self {
-        FileOptions { incremental_fsync: true }
+        FileOptions { incremental_fsync: true, awaited: Arc::default() }
     }
 }
 
@@ -29,7 +31,8 @@ pub struct RdbFileWriter {
     file: File,
     dir: PathBuf,
     temp: TempFile,
-    incremental_fsync: bool,
+    options: FileOptions,
+    pace: Pace,
     written: u64,
     synced: u64,
 }
@@ -74,7 +77,8 @@ impl RdbFileWriter {
             file,
             dir: dir.to_path_buf(),
             temp: TempFile { path, renamed: false },
-            incremental_fsync: options.incremental_fsync,
+            options: options.clone(),
+            pace: Pace::default(),
             written: 0,
             synced: 0,
         })
@@ -86,11 +90,20 @@ impl RdbFileWriter {
     ///
     /// Returns [`RdbError::Io`] if the write fails; the file cannot be completed then.
     pub fn write(&mut self, bytes: &[u8]) -> Result<(), RdbError> {
-        self.file.write_all(bytes).map_err(failed("Write error while saving DB to", &self.temp.path))?;
-        self.written += bytes.len() as u64;
-        if self.incremental_fsync && self.written - self.synced >= SYNC_EVERY_BYTES {
-            self.file.sync_data().map_err(failed("Write error while saving DB to", &self.temp.path))?;
-            self.synced = self.written;
+        self.write_in_pieces(bytes).map_err(failed("Write error while saving DB to", &self.temp.path))
+    }
+
+    fn write_in_pieces(&mut self, bytes: &[u8]) -> io::Result<()> {
+        let piece_bytes = self.pace.piece_bytes(&self.options.awaited, Instant::now());
+        for piece in bytes.chunks(piece_bytes as usize) {
+            self.file.write_all(piece)?;
+            self.written += piece.len() as u64;
+            if self.options.incremental_fsync && self.written - self.synced >= piece_bytes {
+                let began = Instant::now();
+                self.file.sync_data()?;
+                self.pace.note_sync(began.elapsed());
+                self.synced = self.written;
+            }
         }
         Ok(())
     }

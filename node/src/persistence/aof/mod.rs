@@ -44,6 +44,7 @@ use redoubt_engine::load::Loading;
 use redoubt_insync::Sickness;
 use redoubt_persist::aof::writer::{At, Beginning, IncrementWriter};
 use redoubt_persist::aof::{Folder, FolderError, manifest_name};
+use redoubt_persist::rdb::{AwaitedSyncs, FileOptions};
 use redoubt_replication::lineage::ReplId;
 use redoubt_wire::notice;
 pub(crate) use reread::reread_append_only_file;
@@ -100,6 +101,8 @@ pub struct Aof {
     pub(crate) writes: Activity,
     /// The syncs of the file's thread.
     pub(crate) syncs: Activity,
+    /// Those of them that acknowledgements wait for.
+    pub(crate) awaited_syncs: Arc<AwaitedSyncs>,
     /// A write hangs, or a sync that acknowledgements wait for (`process/health.rs`).
     pub(crate) hangs: AtomicBool,
     /// Held during a sync, and until its result is recorded. Of two syncs at once, the system tells only one of a failure.
@@ -155,6 +158,7 @@ impl Aof {
             synced_place: Mutex::default(),
             writes: Activity::default(),
             syncs: Activity::default(),
+            awaited_syncs: Arc::default(),
             hangs: AtomicBool::new(false),
             sync_turn: Mutex::default(),
             is_being_read: AtomicBool::new(false),
@@ -174,6 +178,11 @@ impl Aof {
         if self.commit.set_awaited(is_awaited) {
             self.wake();
         }
+    }
+
+    /// The options of a snapshot's file, which must not hold up the syncs of this one.
+    pub(crate) fn file_options(&self, incremental_fsync: bool) -> FileOptions {
+        FileOptions { incremental_fsync, awaited: self.awaited_syncs.clone() }
     }
 
     /// Notes how far the file has to come, after a batch. A file that was turned off may still be open, but gets no more.

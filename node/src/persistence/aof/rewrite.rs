@@ -24,7 +24,7 @@ use redoubt_engine::facts::FileMode;
 use redoubt_engine::snapshot::Snapshot;
 use redoubt_persist::aof::writer::{Existing, IncrementWriter};
 use redoubt_persist::aof::{Annotation, BaseFormat, Folder, FolderError, RunningSum, lock};
-use redoubt_persist::rdb::{FileOptions, RdbError, RdbFileWriter};
+use redoubt_persist::rdb::{RdbError, RdbFileWriter};
 use redoubt_wire::{notice, warning};
 
 use super::reread::mend_manifest;
@@ -275,7 +275,7 @@ fn write_base(
     format: BaseFormat,
     mut snapshot: Snapshot,
 ) -> Result<RdbFileWriter, Failed> {
-    let options = FileOptions { incremental_fsync: config.aof_rewrite_incremental_fsync };
+    let options = shared.aof.file_options(config.aof_rewrite_incremental_fsync);
     let mut file = RdbFileWriter::create(dir, &options).inspect_err(|_| abandon_snapshot(shared))?;
     let mut stamp = Vec::new();
     if format == BaseFormat::Commands && config.aof_timestamp_enabled {

@@ -156,6 +156,7 @@ impl Written {
         figures.syncing.store(false, Ordering::Release);
         let took = began.elapsed();
         if aof.commit.syncs_at_once() {
+            aof.awaited_syncs.note(began + took);
             figures.longest_sync_ms.fetch_max(took.as_millis() as u64, Ordering::Relaxed);
         } else if took >= SLOW_SYNC {
             figures.delayed.fetch_add(1, Ordering::Relaxed);

@@ -125,8 +125,11 @@ fn a_broken_source_is_reported_with_its_place() {
 #[test]
 fn given_up_files_leave_nothing_behind() {
     let dir = tempfile::tempdir().expect("a directory");
-    let mut file =
-        RdbFileWriter::create(dir.path(), &FileOptions { incremental_fsync: false }).expect("created");
+    let mut file = RdbFileWriter::create(
+        dir.path(),
+        &FileOptions { incremental_fsync: false, ..FileOptions::default() },
+    )
+    .expect("created");
     file.write(b"REDIS").expect("written");
     file.abort();
     assert!(!temp_file(&dir).exists());
