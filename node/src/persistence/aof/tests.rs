@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use redoubt_engine::config::Config;
 
-use super::start::open_file_at_start;
+use super::start::{open_file_at_start, sync_file};
 use super::*;
 use crate::connection::wait::wait_for_replicas;
 use crate::persistence::snapshot_point::is_cut;
@@ -228,4 +228,16 @@ async fn a_file_that_is_turned_off_does_not_wait_for_a_full_disk() {
     run(&stage, "PING");
     wait_until("it is in force again", || mode(&stage) == FileMode::On);
     assert_eq!(files(&stage).0, ["appendonly.aof.2.base.rdb", "appendonly.aof.2.incr.aof"]);
+}
+
+#[tokio::test]
+async fn background_files_make_way_only_for_syncs_that_replies_wait_for() {
+    for policy in [AppendFsync::Always, AppendFsync::EverySec] {
+        let dir = tempfile::tempdir().expect("a folder");
+        let stage = node(dir.path(), |config| config.appendfsync = policy);
+        let (awaited, before) = (stage.shared.aof.file_options(true).awaited, Instant::now());
+        acknowledged(&stage, "SET k v");
+        assert!(sync_file(&stage.shared, false));
+        assert_eq!(awaited.are_expected(before), policy == AppendFsync::Always);
+    }
 }
