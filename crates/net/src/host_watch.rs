@@ -4,7 +4,8 @@
 //! unacknowledged, a *watch* also tries a new connection every 50 ms. TCP's own retransmissions back off, so they would
 //! make a short cut look three times as long. A host that accepts or refuses one of these attempts has answered.
 //!
-//! A closed window is no silence, since no segment is in flight then. A proxy answers in its host's place.
+//! A closed window is no silence, since no segment is in flight then. Nor is any in flight when the route to the host is gone, so
+//! unsent bytes count too, unless the window is closed. A proxy answers in its host's place.
 //!
 //! Invariant of the unsafe code here: the kernel writes at most the size of the structure that it is given.
 
@@ -108,6 +109,8 @@ async fn watch(watched: Watched, request: Request, report: impl Fn(bool)) {
 #[derive(Clone, Copy, Debug)]
 struct Acks {
     segments_in_flight: u32,
+    /// Bytes wait although the other host has room for them. Kernels before 5.4 do not tell the room, so this is false there.
+    cannot_send: bool,
     since_last: Duration,
     round_trip: Duration,
 }
@@ -124,6 +127,8 @@ impl Acks {
         };
         (status == 0).then(|| Acks {
             segments_in_flight: info.tcpi_unacked,
+            cannot_send: info.tcpi_notsent_bytes > 0
+                && info.tcpi_snd_wnd >= info.tcpi_notsent_bytes.min(info.tcpi_snd_mss),
             since_last: Duration::from_millis(info.tcpi_last_ack_recv.into()),
             round_trip: Duration::from_micros(info.tcpi_rtt.into()),
         })
@@ -152,7 +157,7 @@ impl Silence {
     }
 
     fn goes_on(&self, acks: Acks) -> bool {
-        acks.segments_in_flight > 0 && acks.since_last >= self.watched
+        (acks.segments_in_flight > 0 || acks.cannot_send) && acks.since_last >= self.watched
     }
 
     fn is_too_long(&self) -> bool {
@@ -219,7 +224,12 @@ mod tests {
     }
 
     fn unanswered(since_last_ms: u64, round_trip_ms: u64) -> Acks {
-        Acks { segments_in_flight: 1, since_last: ms(since_last_ms), round_trip: ms(round_trip_ms) }
+        Acks {
+            segments_in_flight: 1,
+            cannot_send: false,
+            since_last: ms(since_last_ms),
+            round_trip: ms(round_trip_ms),
+        }
     }
 
     /// The number of pauses up to the verdict, if each takes `late_ms` longer than it should.
@@ -251,6 +261,7 @@ mod tests {
         assert!(silence.goes_on(unanswered(250, 1)));
         assert!(!silence.goes_on(unanswered(20, 1)));
         assert!(!silence.goes_on(Acks { segments_in_flight: 0, ..unanswered(250, 1) }));
+        assert!(silence.goes_on(Acks { segments_in_flight: 0, cannot_send: true, ..unanswered(250, 1) }));
     }
 
     #[tokio::test]
