@@ -28,6 +28,7 @@ mod commands;
 pub mod configuration;
 mod consent;
 mod coordinated;
+mod cut_off;
 mod declared;
 mod down;
 mod election;

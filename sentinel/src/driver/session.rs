@@ -84,6 +84,12 @@ impl Driver {
         if self.pause.holds(spec, now) {
             return self.pause.hold(id, argv);
         }
+        if (spec.parent, spec.name) == (Some("client"), "setinfo")
+            && argv[2].eq_ignore_ascii_case(b"lib-name")
+            && self.core.turns_library_away(&argv[3], now)
+        {
+            return self.then(id, Then::Close(Reply::new(protocol)), now);
+        }
         // CLIENT CACHING applies only to the next command.
         if spec.parent != Some("client") {
             client.tracking.end_caching();

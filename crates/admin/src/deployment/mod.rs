@@ -169,6 +169,11 @@ pub struct Shard {
 }
 
 impl Deployment {
+    /// Whether the Sentinels also watch masters about which this survey says nothing.
+    pub fn has_further_groups(&self) -> bool {
+        self.sentinel_members().any(|member| member.info.sentinel_masters.is_some_and(|count| count > 1))
+    }
+
     /// A cluster of these nodes.
     pub fn of_shards(nodes: Vec<Node>, shards: Vec<Shard>) -> Deployment {
         let (name, sentinels, virtual_ips, inspection) = Default::default();
@@ -472,6 +477,12 @@ pub fn address_in(instance: &Fields) -> Option<Address> {
 /// Whether a Sentinel's entry for an instance is that of `member`, under whatever name.
 pub fn describes(instance: &Fields, member: &Member) -> bool {
     address_in(instance).is_some_and(|address| member.is_at(&address))
+}
+
+/// Whether the instance answers the Sentinel. One that is cut off also calls a master down that only refuses keys.
+pub fn is_heard(instance: &Fields) -> bool {
+    (!has_flag(instance, "s_down") || has_flag(instance, "refuses_keys"))
+        && !has_flag(instance, "disconnected")
 }
 
 /// Whether a Sentinel has this flag on an instance, such as `s_down`.

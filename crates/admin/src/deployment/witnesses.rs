@@ -1,6 +1,6 @@
 //! Whether a member that does not answer the survey is gone, or only hidden from this host. No I/O.
 
-use super::{Deployment, Member, describes, has_flag};
+use super::{Deployment, Member, describes, is_heard};
 
 /// A master with an in-sync set sends its replicas something at least once a second.
 const MOST_SILENCE_SECS: u64 = 1;
@@ -30,9 +30,7 @@ impl Deployment {
         }
         for sentinel in self.answering_sentinels() {
             let mut known = [&sentinel.master].into_iter().chain(&sentinel.replicas).chain(&sentinel.peers);
-            if known
-                .any(|it| describes(it, member) && !has_flag(it, "s_down") && !has_flag(it, "disconnected"))
-            {
+            if known.any(|it| describes(it, member) && is_heard(it)) {
                 return Some(&sentinel.member);
             }
         }
@@ -85,12 +83,16 @@ mod tests {
 
     #[test]
     fn a_sentinel_is_a_witness_until_it_misses_the_member() {
-        for (flags, is_heard) in [("master", true), ("s_down,master", false), ("master,disconnected", false)]
-        {
+        for (flags, is_witness) in [
+            ("master", true),
+            ("s_down,master", false),
+            ("s_down,master,refuses_keys", true),
+            ("master,disconnected", false),
+        ] {
             let mut deployment = cut_off();
             let fields = [("ip", "a"), ("port", "7000"), ("flags", flags)];
             deployment.sentinels[2].master.extend(fields.map(|(name, value)| (name.into(), value.into())));
-            assert_eq!(deployment.witness_of(&deployment.nodes[0].member).is_some(), is_heard, "{flags}");
+            assert_eq!(deployment.witness_of(&deployment.nodes[0].member).is_some(), is_witness, "{flags}");
         }
     }
 }

@@ -78,7 +78,7 @@ impl Core {
         fields.add("ip", i.addr.announced(self.globals.announce_hostnames));
         fields.add("port", i.addr.port);
         fields.add("runid", i.run_id.as_deref().unwrap_or_default());
-        fields.add("flags", self.flags(m, target));
+        fields.add("flags", self.flags(m, target, now));
         fields.add("link-pending-commands", link.pending.len());
         fields.add("link-refcount", link.users.len());
         if let (Target::Master, Some(state)) = (target, master.failover_state()) {
@@ -125,7 +125,7 @@ impl Core {
         promoted.map_or_else(|| target.clone(), |(name, _)| Target::Replica(name.clone()))
     }
 
-    fn flags(&self, m: usize, target: &Target) -> String {
+    fn flags(&self, m: usize, target: &Target, now: Ms) -> String {
         let master = &self.masters[m];
         let is_master = *target == Target::Master;
         let behind = self.behind(m, target);
@@ -141,8 +141,11 @@ impl Core {
         let instance = master.instance(&behind);
         let reconf = replica.map(|r| r.reconf);
         let failover = master.failover.as_ref().filter(|_| is_master);
+        let is_down = instance.is_some_and(|i| i.s_down());
+        // Libraries pass a master over for `s_down`. The second flag tells tools that it answers all the same.
+        let refuses_keys = is_master && !is_down && self.withholds_master(m, now);
         let flags = [
-            ("s_down", instance.is_some_and(|i| i.s_down())),
+            ("s_down", is_down || refuses_keys),
             ("o_down", is_old && master.o_down_since.is_some()),
             ("master", is_master),
             ("slave", replica.is_some()),
@@ -157,6 +160,7 @@ impl Core {
             ("force_failover", failover.is_some_and(|f| f.forced())),
             ("script_kill_sent", instance.is_some_and(|i| i.script_kill_sent)),
             ("master_reboot", is_old && master.rebooted_at.is_some()),
+            ("refuses_keys", refuses_keys),
         ];
         let set: Vec<&str> = flags.into_iter().filter(|(_, on)| *on).map(|(name, _)| name).collect();
         set.join(",")
@@ -166,6 +170,7 @@ impl Core {
         let hostnames = self.globals.announce_hostnames;
         match call.args.first().and_then(|name| self.index_by_name(name)) {
             None => call.reply.null_array(),
+            Some(m) if self.withholds_master(m, call.now) => call.reply.null_array(),
             Some(m) => {
                 let addr = self.masters[m].current_addr();
                 call.reply.array(2);

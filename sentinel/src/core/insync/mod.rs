@@ -39,6 +39,7 @@ pub use record::{NO_PORT, Report};
 pub use redoubt_insync::record::{Record, Seat};
 
 use super::Core;
+use super::timers::Ms;
 
 impl Core {
     /// Whether only an in-sync record may appoint a master: we have a record in force, listed nodes await the first
@@ -50,5 +51,11 @@ impl Core {
             || self.awaits_first_master(m)
             || (insync.is_concerned
                 && self.node_links(m).any(|(_, link)| link.seen.as_ref().is_some_and(is_ahead)))
+    }
+
+    /// Whether a record is in force, and too few of the Sentinels that keep it are in reach to tell of a newer one.
+    pub(super) fn lacks_majority(&self, m: usize, now: Ms) -> bool {
+        let record = self.masters[m].insync.in_force();
+        record.is_some_and(|record| !record.is_majority(&self.scene(m, now).seats_in_reach()))
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::Gravity::{Degraded, Risk};
 use super::{Act, Fix, Found, listed};
-use crate::deployment::{Deployment, Member, Mode, Sentinel, describes, field, has_flag};
+use crate::deployment::{Deployment, Member, Mode, Sentinel, describes, field, has_flag, is_heard};
 use crate::link::Fields;
 use crate::link::info::Health;
 use crate::terminal::joined;
@@ -154,9 +154,7 @@ fn judge_reach(deployment: &Deployment, sentinel: &Sentinel, found: &mut Found) 
         deployment.members().filter(|other| other.answers() && other.address != sentinel.member.address)
     {
         match known.iter().find(|instance| describes(instance, other)) {
-            Some(instance) if has_flag(instance, "s_down") || has_flag(instance, "disconnected") => {
-                unreached.push(other)
-            }
+            Some(instance) if !is_heard(instance) => unreached.push(other),
             None if !is_hidden(other) => unknown.push(other),
             _ => {}
         }
