@@ -7,17 +7,23 @@
 //! Libraries differ in what makes them repeat a command. The refusal takes the form that a library handles like the
 //! closed connection that follows it (`last_error`).
 //!
+//! ioredis and Lettuce reconnect behind the application's back, and go on with the next command. In a transaction that
+//! would run the rest without its MULTI or WATCH, so they keep their connection until EXEC has failed. They are also told
+//! that a close is a dismissal ([`FAREWELL`]), after which it is safe to send unanswered commands again.
+//!
 //! A master that has lost its in-sync set does the same for redis-py alone. Celery's workers reconnect after a closed
 //! connection or LOADING, and quit on any other error. RQ's do so only while they wait for a job, and otherwise quit on
 //! these too.
 
 use redoubt_insync::Refusal;
+use redoubt_wire::resp::reply::Protocol;
 
 use super::blocking::ROLE_CHANGED;
 use super::error::{self, CommandError};
 use super::insync::refused;
 use super::request::{EndOfWait, Output, Unblock};
 use super::session::{Class, ClientId, Session};
+use super::stall::is_of_stall;
 use super::{Engine, Role};
 
 /// The time after a client's last command in which its next one is expected, in ms.
@@ -31,6 +37,9 @@ const STOPPING_IN_CLUSTER: &str = "CLUSTERDOWN This node is shutting down, and h
 pub(super) const RECONNECT: &str =
     "LOADING This node no longer serves, and has not executed the command. Reconnect.";
 
+/// The push that ends a dismissed connection of ioredis or Lettuce: no command that is still unanswered was executed.
+pub const FAREWELL: &[u8] = b">1\r\n$9\r\ndismissed\r\n";
+
 /// The state of a dismissed client, which decides when its connection is closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Dismissal {
@@ -40,6 +49,8 @@ pub enum Dismissal {
     Active,
     /// A command of the client was refused, so the client knows that it has to leave.
     Refused,
+    /// The client has yet to end a transaction, whose rest it would otherwise send to the next master.
+    InTransaction,
 }
 
 impl Engine {
@@ -93,7 +104,7 @@ impl Engine {
         self.refuse_wait(client, error.as_ref());
     }
 
-    /// Ends the waits of all blocked clients, on a master that can no longer serve its in-sync set.
+    /// Ends the waits of all blocked clients and of listeners, on a master that can no longer serve its in-sync set.
     pub fn end_waits_without_set(&mut self) {
         let reconnect = |session: &Session| session.quits_on_errors().then(|| CommandError::new(RECONNECT));
         for client in self.refuse_waits(|session, _, _| reconnect(session)) {
@@ -102,6 +113,7 @@ impl Engine {
             }
         }
         self.end_all_waits();
+        self.close_listeners_in_stall();
     }
 
     /// Makes StackExchange.Redis reconnect to a node that has just been promoted. The library sends no write to a node
@@ -152,8 +164,7 @@ impl Engine {
     /// Closes the connection of a refused client that should look up the master again. Returns the error that the
     /// client gets, if any.
     pub(super) fn send_away(&self, session: &mut Session, error: CommandError) -> Option<CommandError> {
-        session.close_asap |=
-            [Refusal::Stalled, Refusal::ShardStalled, Refusal::DiskStalled].map(refused).contains(&error);
+        session.close_asap |= is_of_stall(&error) && !session.would_split_transaction();
         // redis-py's client for clusters repeats a command after MASTERDOWN by itself.
         let lacks_set = [Refusal::Waiting, Refusal::Stalled].map(refused).contains(&error);
         if lacks_set && session.quits_on_errors() && !session.is_amid_writes() {
@@ -179,6 +190,26 @@ impl Session {
     pub fn quits_on_errors(&self) -> bool {
         self.uses_library("redis-py")
     }
+
+    /// The state of this client if it is dismissed, as of its last command.
+    #[inline]
+    pub fn dismissal(&self) -> Option<Dismissal> {
+        let dismissal = self.dismissal?;
+        Some(if self.would_split_transaction() { Dismissal::InTransaction } else { dismissal })
+    }
+
+    /// Whether the client gets [`FAREWELL`] when it is dismissed. A subscriber's library might take it for a message.
+    pub fn understands_farewell(&self) -> bool {
+        self.reconnects_unnoticed() && self.protocol == Protocol::Resp3 && !self.in_pubsub()
+    }
+
+    fn reconnects_unnoticed(&self) -> bool {
+        self.uses_library("ioredis") || self.uses_library("Lettuce")
+    }
+
+    fn would_split_transaction(&self) -> bool {
+        (self.tx.open || !self.tx.watched.is_empty()) && self.reconnects_unnoticed()
+    }
 }
 
 /// The form of a dismissed client's `error` that does not disturb the application more than a closed connection.
@@ -187,7 +218,7 @@ fn last_error(session: &Session, error: CommandError) -> Option<CommandError> {
     // ioredis handles all errors of a cluster, and Lettuce only redirections.
     let wants_silence = (session.uses_library("ioredis") && !error.is_of_routing())
         || (session.uses_library("Lettuce") && !matches!(error.code(), "MOVED" | "ASK" | "REDIRECT"));
-    if wants_silence {
+    if wants_silence && !session.would_split_transaction() {
         None
     } else if session.uses_library("redis-py") && !error.is_of_routing() && !session.is_amid_writes() {
         // redis-py retries after LOADING but not after READONLY, and it would repeat a pipeline from its beginning.
@@ -215,7 +246,7 @@ mod tests {
     }
 
     fn dismissal(h: &Harness, client: ClientId) -> Option<Dismissal> {
-        h.engine.clients.sessions.get(client).expect("it is connected").dismissal
+        h.engine.clients.sessions.get(client).expect("it is connected").dismissal()
     }
 
     #[test]
@@ -276,6 +307,27 @@ mod tests {
         }
         hand_over(&mut h, "sentinel-0123abcd-cmd");
         assert_eq!(h.run("EXEC"), format!("-{RECONNECT}\r\n"));
+    }
+
+    #[test]
+    fn a_library_that_would_go_on_elsewhere_stays_until_its_transaction_has_failed() {
+        for (library, before, after) in [
+            ("Lettuce", &["MULTI", "DECR from"][..], &[][..]),
+            ("ioredis", &["MULTI"], &[]),
+            ("Lettuce", &["WATCH to"], &["MULTI"]),
+            ("Lettuce", &[], &["MULTI"]),
+        ] {
+            let mut h = Harness::new();
+            h.run(&format!("CLIENT SETINFO LIB-NAME {library}"));
+            before.iter().for_each(|line| drop(h.run(line)));
+            hand_over(&mut h, "sentinel-0123abcd-cmd");
+            after.iter().for_each(|line| drop(h.run(line)));
+            assert_eq!(h.run("INCR to"), READ_ONLY, "{library} after {before:?}");
+            assert_eq!(dismissal(&h, h.client), Some(Dismissal::InTransaction));
+            assert!(!h.session().close_asap);
+            assert!(h.run("EXEC").starts_with("-EXECABORT"));
+            assert_eq!(dismissal(&h, h.client), Some(Dismissal::Refused));
+        }
     }
 
     #[test]

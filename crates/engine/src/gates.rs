@@ -120,7 +120,7 @@ impl Engine {
             return Err(error::REPLICA_CLIENT);
         }
         if self.replication.feed.insync.guards_keys() {
-            self.insync_gate(session, command)?;
+            self.insync_gate(session, command, args)?;
         }
         self.running.awaits.file |= self.replies_await_file() && is_about_keys(session, command);
         Ok(())

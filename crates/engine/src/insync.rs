@@ -58,8 +58,11 @@ impl Engine {
 
     /// The last gate, on a master that has an in-sync set or waits for one.
     #[inline(never)]
-    pub(super) fn insync_gate(&mut self, session: &Session, command: &Command) -> Handled {
-        if is_about_keys(session, command) && !self.is_new_to_cluster() {
+    pub(super) fn insync_gate(&mut self, session: &Session, command: &Command, args: &[&[u8]]) -> Handled {
+        if !is_about_keys(session, command) {
+            return self.channel_gate(command, args);
+        }
+        if !self.is_new_to_cluster() {
             let insync = &self.replication.feed.insync;
             insync.may_serve().map_err(refused)?;
             self.running.awaits.set |= insync.replies_wait();

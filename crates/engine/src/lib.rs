@@ -67,6 +67,7 @@ pub mod scripts;
 pub mod session;
 pub mod slowlog;
 pub mod snapshot;
+mod stall;
 mod stamps;
 pub mod stats;
 mod takeover;

@@ -6,7 +6,7 @@
 use std::future::poll_fn;
 use std::time::Duration;
 
-use redoubt_engine::dismissal::Dismissal;
+use redoubt_engine::dismissal::{Dismissal, FAREWELL};
 use socket2::SockRef;
 use tokio::io::AsyncWriteExt;
 use tokio::time::{Instant, timeout, timeout_at};
@@ -14,7 +14,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 use super::listener::stop_accepting;
 use super::{Connection, Event, Socket};
 use crate::buffers::outbox::Close;
-use crate::buffers::workspace::READ_BYTES;
+use crate::buffers::workspace::{READ_BYTES, Workspace};
 use crate::clock;
 use crate::shared::Shared;
 
@@ -62,6 +62,7 @@ impl<S: Socket> Connection<S> {
             let is_sending = self.work.as_ref().is_some_and(|work| !work.input.pending().is_empty());
             let wait = match self.dismissal {
                 _ if is_sending => LIMIT,
+                Some(Dismissal::InTransaction) => LIMIT,
                 Some(Dismissal::Active) => NEXT_COMMAND,
                 _ => Duration::ZERO,
             };
@@ -80,6 +81,12 @@ impl<S: Socket> Connection<S> {
 
     /// Sends the last replies, and ends the connection.
     pub(super) async fn part(&mut self) {
+        // The farewell follows the replies. If one of them fails at its barrier, nothing after it is sent.
+        if self.gets_farewell
+            && let Some(output) = self.work.get_or_insert_with(Workspace::take).replies.pushes()
+        {
+            output.extend_from_slice(FAREWELL);
+        }
         let lingers = self.dismissal == Some(Dismissal::Refused) || self.waiting() > 0;
         // The connection ends whatever becomes of these steps, so their errors are ignored.
         let _ = timeout(LIMIT, self.finish()).await;

@@ -207,7 +207,8 @@ impl<S: Socket> Connection<S> {
             TurnEnd::Idle(missing) => input.free().max(missing).max(READ_BYTES),
             _ => input.free(),
         };
-        let (replica, dismissal) = (batch.session().replica, batch.session().dismissal);
+        let (replica, dismissal) = (batch.session().replica, batch.session().dismissal());
+        self.gets_farewell = dismissal.is_some() && batch.session().understands_farewell();
         if batch.session().is_owed {
             self.may_be_owed = true;
             self.outbox.owe();

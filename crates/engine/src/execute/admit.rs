@@ -120,7 +120,9 @@ impl Engine {
         reply: &mut Reply,
     ) {
         self.announce_end(session, reply);
-        if let Some(error) = self.send_away(session, error) {
+        if session.is_spared(command, &error) {
+            session.close_asap = true;
+        } else if let Some(error) = self.send_away(session, error) {
             self.refuse(session, Some(command), error, reply);
         }
     }
