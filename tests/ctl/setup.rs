@@ -1,11 +1,14 @@
 //! `init`, `add` and `remove` on hosts in network namespaces, with the ports, passwords and certificates of `init`.
 
+mod cut_off;
 mod declared;
+mod groups;
 mod large;
 mod libraries;
 mod limits;
 mod queues;
 mod report;
+mod resends;
 mod shards;
 mod simple;
 mod verdicts;
@@ -174,15 +177,21 @@ impl Site {
         wait::calmly_until("crates/manual/src/files.rs lists every file", LIMIT, check).await.unwrap();
     }
 
-    /// Sends a command after the command `login`, without a certificate of its own.
-    fn ask_after(&self, address: &str, login: &str, line: &str) -> Result<Value, String> {
+    /// Connects from the desk, without a certificate of its own.
+    fn open(&self, address: &str) -> std::io::Result<Connection> {
         let (authority, address) =
             (self.out().join("application/ca.crt"), address.parse::<SocketAddr>().unwrap());
         let settings = Settings { ca_cert_file: Some(authority.clone()), ..Settings::default() };
         let tls = authority.exists().then(|| Certificates::load(&settings, Purpose::Client).unwrap());
-        let reply = self.net.host(DESK).run(|| -> std::io::Result<Value> {
-            let mut connection =
-                Connection::open([address], Duration::from_secs(10), Default::default(), tls.as_ref())?;
+        let open =
+            || Ok(Connection::open([address], Duration::from_secs(10), Default::default(), tls.as_ref())?);
+        self.net.host(DESK).run(open)
+    }
+
+    /// Sends a command after the command `login`.
+    fn ask_after(&self, address: &str, login: &str, line: &str) -> Result<Value, String> {
+        let ask = || -> std::io::Result<Value> {
+            let mut connection = self.open(address)?;
             let mut bytes = Vec::new();
             for line in [login, line] {
                 encode_command(&mut bytes, &line.split(' ').map(str::as_bytes).collect::<Vec<_>>());
@@ -190,8 +199,13 @@ impl Site {
             connection.write_all(&bytes)?;
             connection.receive()?;
             Ok(connection.receive()?)
-        });
-        reply.map_err(|error| error.to_string())
+        };
+        ask().map_err(|error| error.to_string())
+    }
+
+    fn login_of_application(&self) -> String {
+        let password = fs::read_to_string(self.out().join("application/password"));
+        password.map_or("PING".into(), |text| format!("AUTH application {}", text.trim()))
     }
 
     /// The administrator's login at the `nodes` or at the `sentinels`.
@@ -203,9 +217,7 @@ impl Site {
 
     /// Sends a command as an application does, with its password.
     fn ask(&self, address: &str, line: &str) -> Result<String, String> {
-        let password = fs::read_to_string(self.out().join("application/password"));
-        let login = password.map_or("PING".into(), |text| format!("AUTH application {}", text.trim()));
-        let reply = self.ask_after(address, &login, line)?;
+        let reply = self.ask_after(address, &self.login_of_application(), line)?;
         let text = |value: &Value| String::from_utf8_lossy(value.as_bytes().unwrap_or_default()).into_owned();
         match (reply.error_text(), reply.as_slice()) {
             (Some(_), _) => Err(text(&reply)),

@@ -24,6 +24,22 @@ pub fn node_modules() -> PathBuf {
     chosen
 }
 
+/// The folder with `bin/go`, and with the `go.mod` and `go.sum` whose modules are in Go's cache.
+#[allow(dead_code)] // Not every test that includes this module runs Go.
+pub fn go() -> PathBuf {
+    let chosen = prepared("go", "REDOUBT_TEST_GO");
+    assert!(chosen.join("go.sum").is_file(), "{} has no go.sum: run tests/setup --long", chosen.display());
+    chosen
+}
+
+/// The folder with Jedis, Lettuce, and what they need.
+#[allow(dead_code)] // Not every test that includes this module runs Java.
+pub fn jars() -> PathBuf {
+    let chosen = prepared("jars", "REDOUBT_TEST_JARS");
+    assert!(chosen.is_dir(), "there is no {}: run tests/setup --long", chosen.display());
+    chosen
+}
+
 /// A script that lies in a folder beside the tests.
 pub fn script(language: &str, name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join(language).join(name)

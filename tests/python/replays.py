@@ -32,6 +32,10 @@ class Refused(Exception):
         return str(self).split()[2]
 
 
+class Dismissed(ConnectionError):
+    """The node has closed the connection, and has said that the unanswered command has not run."""
+
+
 class Settings:
     def __init__(self, name):
         self.text = Path(name).read_text()
@@ -70,6 +74,8 @@ class Link:
         kind, rest = line[:1], line[1:-2]
         if not line:
             raise ConnectionError("closed")
+        if kind == ">" and self.read() == "dismissed":
+            raise Dismissed()
         if kind == "-":
             raise Refused(rest)
         if kind in "$=" and rest != "-1":
@@ -94,11 +100,11 @@ class Link:
 
 
 class Lettuce:
-    """Looks for the master only when it reconnects, and sends a command again until that is answered or times out."""
+    """Looks for the master only when it reconnects, and sends a write again only if it has not run."""
 
     def __init__(self):
         self.file = Settings("RedoubtLettuce.java")
-        self.file.require("closeWhenStuck(channel);", "TimeoutOptions.enabled()")
+        self.file.require("closeWhenStuck(channel);", "new Guard(channel).install();", "TimeoutOptions.enabled()")
         if not self.file.master:
             self.file.require("enableAllAdaptiveRefreshTriggers", "refreshTriggersReconnectAttempts(1)", "nodeFilter")
         self.timeout = self.file.seconds("TIMEOUT =")
@@ -136,8 +142,10 @@ class Lettuce:
     def write(self, number):
         deadline, pause = time.monotonic() + self.timeout, 0.001
         while time.monotonic() < deadline:
+            is_sent = False
             try:
                 self.link = self.link or self.connect(self.ask_sentinels() if self.file.master else self.ask_cluster())
+                is_sent = True
                 return self.link("RPUSH", KEY, number)
             except Refused as error:
                 self.link = self.connect(error.moved_to())
@@ -145,6 +153,8 @@ class Lettuce:
                 if self.link and isinstance(error, TimeoutError):
                     time.sleep(self.file.seconds("WATCH_MS ="))
                 self.link, pause = None, min(2 * pause, self.file.seconds("reconnectDelay"))
+                if is_sent and not isinstance(error, Dismissed):
+                    raise
                 time.sleep(pause)
         raise TimeoutError("the command has timed out")
 

@@ -18,7 +18,7 @@ use crate::interpreters;
 /// The ending of the file's name chooses the interpreter. A name that begins with `jobs` is a job queue's.
 pub(super) type Application = (&'static str, &'static str);
 
-const PYTHON_AND_NODE_JS: &[Application] = &[
+pub(super) const PYTHON_AND_NODE_JS: &[Application] = &[
     (
         "writes.py",
         "import itertools, time, redis_py
@@ -51,7 +51,7 @@ count((n) => queue.add('job', n), 'sent');",
 
 /// Hears its own messages through a duplicate, and ends if a connection inherits the timeout of the one before, or if a
 /// listener would stay away from its Sentinel for more than two seconds.
-const IOREDIS_SUBSCRIBER: Application = (
+pub(super) const IOREDIS_SUBSCRIBER: Application = (
     "jobs_ioredis_subscriber.js",
     "const { prototype } = require('ioredis'), { subscribe } = prototype;
 prototype.subscribe = function (...words) {
@@ -66,13 +66,24 @@ const subscriber = client.duplicate().on('error', console.log).on('message', (_,
 subscriber.subscribe('k').then(() => count((n) => client.publish('k', n), 'sent'));",
 );
 
-/// The loop of the applications in JavaScript. Its timer keeps Node.js running while a client has no socket.
+/// The loops of the applications in JavaScript. Their timers keep Node.js running while a client has no socket.
 const COUNT: &str = "
 async function count(write, word = 'ok') {
   setInterval(() => {}, 1000);
   for (let n = 1; ; n++) {
     await write(String(n)).then(() => console.log(word, n), console.log);
     await new Promise((resume) => setTimeout(resume, 50));
+  }
+}
+function many(write) {
+  let next = 0;
+  for (let loop = 0; loop < 5; loop++) {
+    (async () => {
+      for (setInterval(() => {}, 1000); ; await new Promise((resume) => setTimeout(resume, 20))) {
+        const n = String(++next);
+        await write(n).then(() => console.log('ok', n), (error) => console.log('failed', n, error.message));
+      }
+    })();
   }
 }";
 
@@ -168,6 +179,31 @@ fn build_rust(folder: &Path) -> PathBuf {
     folder.join("writes")
 }
 
+/// Builds the application in Go, with the file of `init` as a package of its own, and returns its program.
+fn build_go(folder: &Path) -> PathBuf {
+    let tools = interpreters::go();
+    for name in ["go.mod", "go.sum"] {
+        fs::copy(tools.join(name), folder.join(name)).unwrap();
+    }
+    fs::create_dir(folder.join("redoubt")).unwrap();
+    fs::rename(folder.join("go_redis.go"), folder.join("redoubt/go_redis.go")).unwrap();
+    for words in [&["vet", "./..."][..], &["build", "-buildvcs=false", "-o", "many"]] {
+        let mut go = Command::new(tools.join("bin/go"));
+        assert!(go.args(words).env("GOPROXY", "off").current_dir(folder).status().unwrap().success());
+    }
+    folder.join("many")
+}
+
+/// Compiles an application in Java with the files of `init` that it uses, and returns the arguments that run it.
+fn build_java(folder: &Path, name: &str) -> Vec<String> {
+    let classes = format!(".:{}/*", interpreters::jars().display());
+    fs::copy(interpreters::script("java", "Many.java"), folder.join("Many.java")).unwrap();
+    let mut javac = Command::new("javac");
+    javac.args(["-Xlint:all,-deprecation,-path,-classfile,-processing", "-Werror", "-cp", &classes, name]);
+    assert!(javac.current_dir(folder).status().unwrap().success());
+    ["-XX:TieredStopAtLevel=1", "-cp", &classes, name.trim_end_matches(".java")].map(String::from).into()
+}
+
 pub(super) struct Running {
     pub name: &'static str,
     pub log: PathBuf,
@@ -180,6 +216,7 @@ impl Running {
         let on_path = |name| binaries::find_in_path(name).unwrap_or_else(|| panic!("there is no {name}"));
         fs::write(folder.join(name), [text, if name.ends_with(".js") { COUNT } else { "" }].concat())
             .unwrap();
+        let mut arguments = vec![name.to_owned()];
         let interpreter = match name.rsplit('.').next().unwrap() {
             "py" => interpreters::python(),
             "js" => {
@@ -191,12 +228,17 @@ impl Running {
             }
             "php" => on_path("php"),
             "rs" => build_rust(&folder),
+            "go" => build_go(&folder),
+            "java" => {
+                arguments = build_java(&folder, name);
+                on_path("java")
+            }
             _ => on_path("ruby"),
         };
         let log = site.scratch.path().join(format!("{name}.log"));
         Running {
             name,
-            process: site.net.host(DESK).start(&interpreter, &[name.into()], &folder, &log).unwrap(),
+            process: site.net.host(DESK).start(&interpreter, &arguments, &folder, &log).unwrap(),
             log,
         }
     }
@@ -233,18 +275,14 @@ pub(super) async fn all_go_on(applications: &mut [Running], when: &str) {
     }
 }
 
-/// Requires that each acknowledged write is in its list: exactly once, unless the libraries `may_repeat` it.
-async fn all_is_kept(site: &Site, applications: &[Running], master: &str, may_repeat: bool) {
+/// Requires that each acknowledged write is in its list exactly once.
+pub(super) async fn all_is_kept(site: &Site, applications: &[Running], master: &str) {
     for application in applications.iter().filter(|application| !application.name.starts_with("jobs")) {
         let acknowledged = application.acknowledged();
         let list = site.answer(master, &format!("LRANGE {{k}}{} 0 -1", application.name)).await;
         for number in acknowledged {
             let count = list.split(' ').filter(|stored| *stored == number).count();
-            assert!(
-                count == 1 || (count > 1 && may_repeat),
-                "{} has {number} {count} times",
-                application.name
-            );
+            assert_eq!(count, 1, "the times that {} has {number}", application.name);
         }
     }
 }
@@ -311,7 +349,7 @@ async fn replay_each_fault(site: &mut Site, mode: &str) {
         }
         site.net.plug(host).unwrap();
     }
-    all_is_kept(site, &applications, &master(site, is_cluster).await, true).await;
+    all_is_kept(site, &applications, &master(site, is_cluster).await).await;
 }
 
 async fn go_through_a_switchover_and_a_kill(site: &mut Site, mode: &str, applications: &[&[Application]]) {
@@ -336,7 +374,7 @@ async fn go_through_a_switchover_and(
     all_go_on(&mut applications, "after the switchover").await;
     let second = master(site, is_cluster).await;
     assert_ne!(first, second);
-    all_is_kept(site, &applications, &second, false).await;
+    all_is_kept(site, &applications, &second).await;
     if !is_cluster {
         let refused = refusals(site);
         assert!(refused.is_empty(), "the Sentinels have refused {refused:?}");
@@ -347,7 +385,7 @@ async fn go_through_a_switchover_and(
     site.programs[&host].values().for_each(|program| program.signal(signal).unwrap());
     let third = master(site, is_cluster).await;
     all_go_on(&mut applications, &format!("after {signal}")).await;
-    all_is_kept(site, &applications, &third, true).await;
+    all_is_kept(site, &applications, &third).await;
 }
 
 /// What the Sentinels' ACL LOG has after healthy use, and after the greeting of rueidis, which no test can run.
@@ -381,7 +419,7 @@ async fn go_through_a_dead_host(site: &mut Site, mode: &str, applications: &[&[A
     site.net.plug(host).unwrap();
     site.healthy().await;
     site.until("history", 0, "whose host had stopped answering").await;
-    all_is_kept(site, &applications, &master(site, is_cluster).await, true).await;
+    all_is_kept(site, &applications, &master(site, is_cluster).await).await;
 }
 
 /// Stops the programs of the master's host for longer than a silent host gets, while redis-py sends it more than its socket holds.

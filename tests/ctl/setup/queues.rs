@@ -76,20 +76,12 @@ async fn missing(site: &Site, application: &Running, sent: &[String], is_cluster
     missing
 }
 
-/// Celery pops a message, and only then notes it as unacknowledged. So each change of the master may cost its worker one.
-async fn no_job_is_lost(
-    site: &Site,
-    applications: &mut [Running],
-    is_cluster: bool,
-    changes: usize,
-    when: &str,
-) {
+async fn no_job_is_lost(site: &Site, applications: &mut [Running], is_cluster: bool, when: &str) {
     all_go_on(applications, when).await;
     for application in applications {
         let sent = application.printed_after("sent ");
-        let may_lose = if application.name == CELERY.0 { changes } else { 0 };
         let is_complete = async || match missing(site, application, &sent, is_cluster).await {
-            missing if missing.len() <= may_lose => Ok(()),
+            missing if missing.is_empty() => Ok(()),
             missing => {
                 Err(format!("{missing:?} are missing:\n{}", fs::read_to_string(&application.log).unwrap()))
             }
@@ -120,16 +112,16 @@ async fn go_through_faults(site: &mut Site, mode: &str, applications: &[Applicat
     };
     wait::calmly_until("the master has lost its set", LIMIT, is_stalled).await.unwrap();
     signal_hosts(site, &others, Signal::SIGCONT);
-    no_job_is_lost(site, &mut applications, is_cluster, 0, "after a stall").await;
+    no_job_is_lost(site, &mut applications, is_cluster, "after a stall").await;
 
     site.healthy().await;
     site.until(&format!("switchover --from {} --yes", master(site, is_cluster).await), 0, "").await;
-    no_job_is_lost(site, &mut applications, is_cluster, 1, "after a switchover").await;
+    no_job_is_lost(site, &mut applications, is_cluster, "after a switchover").await;
 
     site.healthy().await;
     let host = host_of(site, &master(site, is_cluster).await);
     signal_hosts(site, &[host], Signal::SIGKILL);
-    no_job_is_lost(site, &mut applications, is_cluster, 2, "after a kill").await;
+    no_job_is_lost(site, &mut applications, is_cluster, "after a kill").await;
 }
 
 #[test]
@@ -155,6 +147,6 @@ fn with_netns_with_python_a_worker_of_celery_leaves_a_dead_host() {
         all_go_on(&mut applications, "at first").await;
         site.healthy().await;
         site.net.unplug(host_of(site, &master(site, false).await)).unwrap();
-        no_job_is_lost(site, &mut applications, false, 1, "without the master's host").await;
+        no_job_is_lost(site, &mut applications, false, "without the master's host").await;
     });
 }
