@@ -73,6 +73,8 @@ fi
 if [ "$1" = 0 ]; then
     find /etc/systemd/system -lname '*/lib/systemd/system/redoubt-*' -delete
     rm -rf /var/lib/redoubt-deploy /var/lib/redoubt-rpms /etc/systemd/system/redoubt-.service.d/on-trial.conf
+    rm -f /etc/systemd/system/redoubt-archive.service.d/store.conf
+    rmdir /etc/systemd/system/redoubt-archive.service.d 2>/dev/null || true
 fi
 [ ! -d /run/systemd/system ] || systemctl daemon-reload || true
 

@@ -200,6 +200,7 @@ async fn cluster() {
     let files = "cat /etc/redoubt/*.conf; find /etc/redoubt /var/lib/redoubt -name '*.key' -o -name '*.manifest' | sort";
     let before = host.run(files).await;
     assert_eq!(before.matches("appendonly.aof.manifest").count(), 2, "{before}");
+    host.run("install -D /dev/null /etc/systemd/system/redoubt-archive.service.d/store.conf").await;
     let said = host.run("apt purge -y redoubt").await;
     assert!(said.contains("/var/lib/redoubt is kept"), "{said}");
     assert_eq!(host.run(files).await, before);

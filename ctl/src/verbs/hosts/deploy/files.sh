@@ -56,7 +56,7 @@ probe() {
 
 # in_copy SCRIPT: runs it in a mount namespace of its own. It has to begin with `enter_copy`.
 in_copy() {
-    [[ -d $etc ]] || { mkdir "$etc"; made=$etc; }
+    [[ -d $etc ]] || { mkdir -m 755 "$etc"; made=$etc; }
     copy=$(mktemp -d -p /run)
     cp -a "$etc/." "$copy/etc"
     unshare --mount bash -e "$1" >&2

@@ -89,6 +89,12 @@ impl Host {
 }
 
 #[test]
+fn a_rehearsal_on_a_host_without_a_folder_lets_the_members_read_its_copy() {
+    let stand_ins = "etc=$PWD/missing; mktemp() { mkdir copy; echo copy; }; unshare() { :; }";
+    assert_eq!(Host::new().run(&format!("{stand_ins}; in_copy calls; stat -c %a copy/etc")), "755\n");
+}
+
+#[test]
 fn several_unproven_changes_go_back_to_the_last_proven_state() {
     let (host, odd) = (Host::new(), "-it's $(an) odd\nname");
     for text in ["2", "3"] {
