@@ -7,6 +7,7 @@ pub mod cache;
 pub mod certificates;
 mod clients;
 pub mod files;
+mod groups;
 pub mod includes;
 pub mod key;
 mod members;
@@ -197,6 +198,7 @@ impl Folder {
             if has_left {
                 continue;
             }
+            self.demand_one_group("--remove")?;
             self.blueprint.hosts.retain(|host| !host.is_called(name));
             if self.blueprint.hosts.len() < FEWEST_HOSTS {
                 return Err(format!(

@@ -7,7 +7,7 @@ pub mod touched;
 use std::path::{Path, PathBuf};
 
 use redoubt_admin::access::Access;
-use redoubt_admin::{Result, error};
+use redoubt_admin::{Result, error, printable_error};
 use redoubt_archive::Archive;
 use redoubt_archive::cut::{Cut, Listed, Outcome, Refusal};
 use redoubt_archive::name::Point;
@@ -61,6 +61,22 @@ impl Location {
             }
         };
         load_found(file)
+    }
+
+    /// Fails if the archive was only found beside a `redoubtctl.conf`, and that file is for another master than `name`.
+    pub fn demand_archive_of(&self, ctl: &Ctl, name: &str) -> Result {
+        if self.archive.is_some() {
+            return Ok(());
+        }
+        match Access::load(ctl.options.config.as_deref())? {
+            Access { master_name: Some(owner), file: Some(file), .. } if owner != name => {
+                Err(printable_error!(
+                    "{} is for {owner}, and so is the archive beside it. Name the archive for {name} with --archive.",
+                    file.display()
+                ))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// The options with which a further command finds the same archive.

@@ -163,6 +163,9 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
 /// Reads the whole source, and checks that the deployment can take it.
 fn examine(ctl: &Ctl, deployment: &Deployment, args: &Arguments) -> Result<(Origin, Contents, Packer)> {
     demand_service(deployment)?;
+    if args.source.is_none() && deployment.has_further_groups() {
+        args.location.demand_archive_of(ctl, &deployment.name)?;
+    }
     let wanted = args.wanted_slots();
     let mut origin = match &args.source {
         Some(source) => Origin::open(ctl, source)?,
@@ -327,7 +330,10 @@ fn plan(
     args: &Arguments,
 ) -> Vec<String> {
     let held: u64 = deployment.masters().map(Node::keys).sum();
-    let masters = printable(&joined(serving(deployment).map(|master| &master.member), ", "));
+    let mut masters = printable(&joined(serving(deployment).map(|master| &master.member), ", "));
+    if deployment.has_further_groups() {
+        masters += &format!(", the master of {}", printable(&deployment.name));
+    }
     let what = format!("{} keys and {} function libraries", contents.keys(), contents.libraries.len());
     let mut steps = Vec::new();
     if let Some(folder) = backups.filter(|_| holds_data(deployment)) {

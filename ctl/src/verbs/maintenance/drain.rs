@@ -6,15 +6,16 @@
 use std::time::Duration;
 
 use redoubt_admin::deployment::maintenance::DRAINED_PRIORITY;
-use redoubt_admin::deployment::{Deployment, Mode, Node};
+use redoubt_admin::deployment::{Deployment, Mode, Node, address_in};
+use redoubt_admin::link::records;
 use redoubt_admin::options::{Target, no_url};
-use redoubt_admin::terminal::printable;
+use redoubt_admin::terminal::{joined, printable};
 use redoubt_admin::{Error, Result, printable_error};
 
 use super::handover::{self, Choice};
 use super::set_and_keep;
 use crate::ctl::Ctl;
-use crate::verbs::monitoring::can_stop;
+use crate::verbs::monitoring::{can_stop, status};
 
 /// The time for the other members to recover from the handovers, before the host is said not to be free to stop.
 const TIME_TO_SETTLE: Duration = Duration::from_secs(20);
@@ -72,6 +73,7 @@ pub fn drain(ctl: &Ctl, host: &str) -> Result {
     ctl.kept_links.during(|| handover::hand_over_all(ctl, &successors, Choice::Free))?;
     handover::lower_sets(ctl, &deployment)?;
     ctl.survey_until(|now| what_remains(now, host))?;
+    demand_no_other_master(ctl, &deployment, &nodes, host)?;
     ctl.out
         .say(format_args!("[OK] {host} has no master. `redoubtctl undrain {host}` lets it have some again."));
     let mut obstacle = None;
@@ -87,6 +89,9 @@ pub fn drain(ctl: &Ctl, host: &str) -> Result {
         obstacle = can_stop::obstacle_of_drains(&now, &now.named(host)?);
     }
     ctl.out.record("can_stop", obstacle.is_none());
+    if let Some(note) = status::other_masters(&deployment) {
+        ctl.out.say(note);
+    }
     let Some(why) = obstacle else { return Ok(()) };
     Err(Error::no(format_args!("{host} must not stop yet. {}", printable(&why))))
 }
@@ -104,6 +109,32 @@ pub fn undrain(ctl: &Ctl, host: &str) -> Result {
     };
     ctl.out.say(format_args!("[OK] {host} is not drained. No master has moved: {way_back}."));
     Ok(())
+}
+
+/// Fails if the Sentinels know the master of another group on a host that is drained as a whole.
+fn demand_no_other_master(ctl: &Ctl, deployment: &Deployment, nodes: &[&Node], host: &str) -> Result {
+    let is_one_node = nodes.iter().any(|node| host.parse().is_ok_and(|address| node.member.is_at(&address)));
+    let Some(sentinel) = deployment.answering_sentinels().next() else { return Ok(()) };
+    if is_one_node || !deployment.has_further_groups() {
+        return Ok(());
+    }
+    let link = ctl.connect_sentinel(&sentinel.member.address)?;
+    let mut names = Vec::new();
+    for mut master in records(&link.call("SENTINEL MASTERS")?) {
+        let Some(address) = address_in(&master) else { continue };
+        if nodes
+            .iter()
+            .any(|node| node.member.address.host == address.host || node.member.host == address.host)
+        {
+            names.extend(master.remove("name").filter(|name| *name != deployment.name));
+        }
+    }
+    let Some(first) = names.first() else { return Ok(()) };
+    Err(Error::no(printable(&format!(
+        "{host} is drained for {}, and still has the master of {}. Run this again with --master-name {first}.",
+        deployment.name,
+        joined(&names, ", ")
+    ))))
 }
 
 /// The master or the virtual IP that a host still has, if it has one.

@@ -82,6 +82,12 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
     ctl.out.record("full_syncs", full_syncs);
     outcome?;
     ctl.out.say(format_args!("[OK] Members restarted: {}. The deployment is healthy.", restarted.len()));
+    if deployment.has_further_groups() {
+        ctl.out.say(format_args!(
+            "*** Only the nodes of {} were restarted. For each other master, run this with its --master-name and --since {since}.",
+            printable(&deployment.name)
+        ));
+    }
     Ok(())
 }
 

@@ -87,6 +87,9 @@ impl Period {
 }
 
 pub fn run(ctl: &mut Ctl, Arguments { verb, location }: &Arguments) -> Result {
+    if let Some(name) = &ctl.options.master_name {
+        location.demand_archive_of(ctl, name)?;
+    }
     let settings = location.settings(ctl)?;
     let archive = match verb {
         Verb::Create | Verb::Run(_) => settings.archive()?,

@@ -168,7 +168,16 @@ pub fn run(ctl: &mut Ctl, args: &Arguments) -> Result {
     }
     run.remember(&site.seen_at_end());
     run.conclude()?;
-    report(ctl, &site.folder)
+    report(ctl, &site.folder)?;
+    let outdated = site.outdated_strangers();
+    if outdated.is_empty() {
+        return Ok(());
+    }
+    Err(Error::no(printable(&format!(
+        "The upgrade is not finished. These nodes are not the folder's, and still run the former program: {}. Run `redoubtctl \
+         restart --master-name NAME` for each of their masters.",
+        joined(&outdated, ", ")
+    ))))
 }
 
 /// Shows the status, after findings have had some time to pass. The work is done if all members do their part.

@@ -201,6 +201,21 @@ impl Site {
             .is_some_and(|is_replaced| *is_replaced || self.lacks_packages(machine))
     }
 
+    /// The nodes that the folder does not describe, and that go on with the former program after this run.
+    pub fn outdated_strangers(&self) -> Vec<String> {
+        let mut all = Vec::new();
+        for machine in &self.machines {
+            let own = self.units(&machine.host);
+            for unit in machine.facts.running.keys() {
+                let is_stranger = unit.starts_with("redoubt-node@") && own.iter().all(|it| it.name != *unit);
+                if is_stranger && self.is_outdated(machine, unit) {
+                    all.push(format!("{unit} on {}", machine.host));
+                }
+            }
+        }
+        all
+    }
+
     pub fn differing(&self, machine: &Machine) -> Vec<&str> {
         let differing =
             self.wanted(machine).iter().filter(|(name, text)| machine.facts.files.get(*name) != Some(text));

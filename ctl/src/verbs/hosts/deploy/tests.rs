@@ -367,3 +367,11 @@ fn the_check_of_applications_is_declined_by_deleting_their_secret() {
         assert!(!applications::has_login(&Folder::read(scratch.path()).unwrap()), "{flags}");
     }
 }
+
+#[test]
+fn an_upgrade_names_the_nodes_of_other_groups_that_keep_the_former_program() {
+    let mut site = site("sentinel");
+    let running = [("redoubt-node@6379", true), ("redoubt-node@6380", true), ("redoubt-node@6381", false)];
+    site.machines[1].facts.running.extend(running.map(|(unit, is_replaced)| (unit.into(), is_replaced)));
+    assert_eq!(site.outdated_strangers(), ["redoubt-node@6380 on 10.0.0.2"]);
+}

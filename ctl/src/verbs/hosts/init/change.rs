@@ -16,6 +16,9 @@ pub fn run(ctl: &Ctl, path: &Path, entrance: &Entrance, standby_ip: Option<Virtu
     }
     let mut folder = Folder::read(path)?;
     folder.demand_declared()?;
+    if entrance.virtual_ip()?.is_some() || entrance.drops_virtual_ip() {
+        folder.demand_one_group("--vip")?;
+    }
     if !folder.blueprint.tls && !entrance.names.is_empty() {
         return Err(format!(
             "--dns-name concerns certificates, and {} has no TLS. Leave it out.",

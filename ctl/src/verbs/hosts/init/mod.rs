@@ -84,6 +84,7 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
     if is_new {
         hosts.clone_from(&folder.blueprint.hosts);
     } else {
+        folder.demand_one_group("--join")?;
         args.serving_site.map_or(Ok(()), |serving| folder.begin_serving_site(serving))?;
         folder.blueprint = folder.blueprint.with_hosts(&hosts, &args.replaces)?;
         folder.blueprint.zones.extend(zones);

@@ -161,6 +161,21 @@ pub(super) fn check_user(folder: &Folder, kind: Kind, user: &str, stays: bool) -
 /// Fails if [`logins`] could not move some login as this user.
 pub(super) fn check_logins(folder: &Folder, master: &str, on: Kind, user: &str) -> Result {
     let keys = keys_of_logins(master, on);
+    // An agent's file has a login for each master, and nothing tells which line belongs to which.
+    let is_among_several = |file: &Settings, (user_key, key): &(Key, Key)| {
+        let users = file.get(user_key);
+        file.get(key).len() > 1 && users.iter().any(|line| line.words.last().is_some_and(|name| name == user))
+    };
+    let is_ambiguous = |name: &str, own: &Settings, _: &Settings| {
+        name == files::AGENT && keys.iter().any(|login| is_among_several(own, login))
+    };
+    if find_file(folder, is_ambiguous).is_some() {
+        return Err(error!(
+            "{} logs in as {user} for one of several masters, and this cannot tell which password to change. Add the new \
+             password to the user's line in the nodes' files, write it into the agents' files, and deploy. Then take the old one out.",
+            files::AGENT
+        ));
+    }
     let found = find_file(folder, |_, own, all| {
         keys.iter().any(|(user_key, key)| is_elsewhere(key, own, all) && names(all, user_key, user))
     });
@@ -279,6 +294,21 @@ pub(super) fn logins(folder: &mut Folder, master: &str, on: Kind, user: &str, pa
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_agent_with_two_masters_keeps_its_password() {
+        let scratch = tempfile::tempdir().unwrap();
+        let line = "--mode sentinel --vip 10.0.0.100/24 --out @ 10.0.0.1 10.0.0.2 10.0.0.3";
+        crate::verbs::hosts::init::tests::init(scratch.path(), line).unwrap();
+        let mut folder = Folder::read(scratch.path()).unwrap();
+        check_logins(&folder, "mymaster", Kind::Nodes, "agent").unwrap();
+        let file = folder.hosts.get_mut("10.0.0.2").unwrap().get_mut(files::AGENT).unwrap();
+        *file += &file.split_once("masters:\n").unwrap().1.replace("mymaster", "sessions");
+        let why = check_logins(&folder, "mymaster", Kind::Nodes, "agent").unwrap_err();
+        assert!(why.to_string().contains("one of several masters"), "{why}");
+        check_logins(&folder, "mymaster", Kind::Nodes, "application").unwrap();
+        check_logins(&folder, "mymaster", Kind::Sentinels, "vip").unwrap();
+    }
 
     #[test]
     fn a_password_file_concerns_only_its_own_user() {

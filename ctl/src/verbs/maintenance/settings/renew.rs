@@ -3,8 +3,9 @@
 //! It takes the two steps of `password` for each user, with a `deploy` after each step, which is how the agents and the
 //! hosts' own `redoubtctl.conf` get their passwords. A run that is repeated makes new secrets again.
 
-use redoubt_admin::terminal::joined;
-use redoubt_admin::{Error, Result};
+use redoubt_admin::deployment::Deployment;
+use redoubt_admin::terminal::{joined, printable};
+use redoubt_admin::{Error, Result, error};
 
 use super::logins::DEFAULT_USER;
 use super::password::{self, Deploy, Step, User};
@@ -21,7 +22,15 @@ pub fn run(ctl: &mut Ctl, ssh: &SshFlag, deploy: Deploy) -> Result {
         .ok_or("This needs the folder of `init`. Pass it as --config.")?;
     let mut folder = Folder::read(&path)?;
     folder.demand_declared()?;
-    let users = internal_users(ctl, &folder)?;
+    let deployment = ctl.survey()?;
+    if deployment.has_further_groups() {
+        return Err(error!(
+            "The Sentinels watch further masters than {}, whose secrets this cannot renew. Change each password with \
+             `redoubtctl password add USER`, and the Sentinels' secret with `redoubtctl config set trust-secret`.",
+            printable(&deployment.name)
+        ));
+    }
+    let users = internal_users(&deployment, &folder);
     let has_trust_secret =
         folder.hosts.values().any(|own| files::settings(own, files::SENTINEL).has("sentinel trust-secret"));
     if users.is_empty() && !has_trust_secret {
@@ -88,10 +97,10 @@ fn renew_unused(blueprint: &mut Blueprint) {
 }
 
 /// The users that `init` makes for the deployment itself, as far as the members still have them.
-fn internal_users(ctl: &Ctl, folder: &Folder) -> Result<Vec<User>> {
-    let (blueprint, deployment) = (&folder.blueprint, ctl.survey()?);
+fn internal_users(deployment: &Deployment, folder: &Folder) -> Vec<User> {
+    let blueprint = &folder.blueprint;
     if blueprint.passwords.is_none() {
-        return Ok(Vec::new());
+        return Vec::new();
     }
     let mut all = vec![(Kind::Nodes, DEFAULT_USER)];
     match blueprint.sentinels {
@@ -107,12 +116,12 @@ fn internal_users(ctl: &Ctl, folder: &Folder) -> Result<Vec<User>> {
         all.extend([(Kind::Nodes, "agent"), (Kind::Sentinels, "vip")]);
     }
     all.retain(|(kind, name)| {
-        kind.members(&deployment).iter().any(|member| rules::of(member, name).is_some())
+        kind.members(deployment).iter().any(|member| rules::of(member, name).is_some())
     });
     let user = |(kind, name): (Kind, &str)| User {
         name: name.into(),
         sentinels: kind == Kind::Sentinels,
         unsaved: false,
     };
-    Ok(all.into_iter().map(user).collect())
+    all.into_iter().map(user).collect()
 }

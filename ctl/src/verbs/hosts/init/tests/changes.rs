@@ -57,3 +57,22 @@ fn all_hosts_are_replaced_in_another_network_once_the_virtual_ip_is_taken_away()
         assert!(folder.hosts[host][files::AGENT].contains("10.0.1.100"));
     }
 }
+
+#[test]
+fn hosts_and_addresses_do_not_change_beside_a_second_group() {
+    let scratch = tempfile::tempdir().unwrap();
+    let path = scratch.path();
+    init(path, &format!("--mode sentinel --vip 10.0.0.100/24 --out @ {HOSTS} 10.0.0.4")).unwrap();
+    let mut folder = Folder::read(path).unwrap();
+    for own in folder.hosts.values_mut() {
+        *own.get_mut(files::SENTINEL).unwrap() += "sentinel monitor sessions 10.0.0.1 6380 2\n";
+    }
+    folder.save().unwrap();
+    for line in ["--join @ 10.0.0.5", "--change @ --vip 10.0.0.102/24", "--change @ --vip none"] {
+        let why = init(path, line).unwrap_err();
+        assert!(why.contains("also has sessions") && why.contains("knows only mymaster"), "{line}: {why}");
+    }
+    assert!(folder.drop_hosts(&["10.0.0.4".into()]).unwrap_err().contains("also has sessions"));
+    assert_eq!(Folder::read(path).unwrap().hosts, folder.hosts);
+    init(path, "--change @ --http-port 9121").unwrap();
+}
