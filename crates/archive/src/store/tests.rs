@@ -340,3 +340,22 @@ fn an_empty_bucket_gets_its_marker_back_and_an_empty_folder_does_not() {
     assert!(requests.try_iter().last().unwrap().starts_with("PUT /bucket/p/redoubt-archive?"));
     assert!(check(Box::new(Folder(scratch.path().into()))).is_err());
 }
+
+#[test]
+fn a_proxy_that_refuses_or_closes_is_named() {
+    for status in [407, 0] {
+        let (store, _requests) =
+            client_with(None, &[(status, ""); 4], |options, url| options.proxy = Some(url));
+        let why = store.get("name").unwrap_err().to_string();
+        assert!(why.contains("`proxy` in archive.conf"), "{why}");
+    }
+}
+
+#[test]
+fn the_authorities_of_rhel_10_are_found() {
+    let root = tempfile::tempdir().unwrap();
+    let file = root.path().join("etc/pki/ca-trust/extracted/pem/tls-ca-bundle.pem");
+    std::fs::create_dir_all(file.parent().unwrap()).unwrap();
+    std::fs::write(&file, "").unwrap();
+    assert_eq!(super::s3::system_authorities(root.path()), Some(file));
+}

@@ -88,6 +88,7 @@ fn advice(status: u16, code: &str) -> &'static str {
         }
         (300..=400, _) => "Check the region and the endpoint in the URL, and that the keys have not expired.",
         (401 | 403, _) => "Check the keys in archive.conf, their rights, and this machine's clock.",
+        (407, _) => "The proxy wants a login. Check `proxy` in archive.conf.",
         (404, _) => "Create the bucket, or correct the URL.",
         _ => "Check the store's health and free space.",
     }

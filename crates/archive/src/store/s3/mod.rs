@@ -49,8 +49,13 @@ const PAUSES: Pauses = Pauses::growing(100, 15_000, 300);
 /// The least time between two notices that a reader waits.
 const NOTICE_PERIOD: Duration = Duration::from_secs(30);
 /// The files in which the families of Linux keep the authorities that they trust.
-const SYSTEM_AUTHORITIES: [&str; 3] =
-    ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/ca-bundle.pem"];
+const SYSTEM_AUTHORITIES: [&str; 5] = [
+    "etc/ssl/certs/ca-certificates.crt",
+    "etc/pki/ca-trust/extracted/pem/tls-ca-bundle.pem",
+    "etc/pki/tls/certs/ca-bundle.crt",
+    "etc/ssl/ca-bundle.pem",
+    "etc/ssl/cert.pem",
+];
 
 /// A bucket, and the start of the archive's names in it.
 #[derive(Clone, Debug)]
@@ -143,14 +148,12 @@ impl Place {
 impl S3 {
     /// A client, which contacts nothing yet.
     pub fn new(place: Place, options: Options) -> Result<S3> {
-        let cacert = options.cacert.as_deref();
+        let cacert = options.cacert.clone().or_else(|| system_authorities(Path::new("/")));
         let proxy = options.proxy.as_deref().map(Proxy::new).transpose();
         let proxy =
             proxy.map_err(|_| Error::Store("Write `proxy` in archive.conf as http://HOST:PORT.".into()))?;
         let mut authorities = Vec::new();
-        if let Some(file) =
-            cacert.or_else(|| SYSTEM_AUTHORITIES.map(Path::new).into_iter().find(|it| it.exists()))
-        {
+        if let Some(file) = &cacert {
             for item in
                 parse_pem(&redoubt_wire::input::decoded(&read_file(file)?)).map_while(|item| item.ok())
             {
@@ -222,6 +225,13 @@ impl S3 {
                 Err(Fault { kind: Kind::Expired, why }) if self.options.role.is_some() || awaits_keys => {
                     self.session.forget();
                     Fault { kind: Kind::Passing, why }
+                }
+                Err(Fault { kind: Kind::Unanswered, why }) if self.options.proxy.is_some() => {
+                    // The setting is not quoted, since it may have a password.
+                    let why = format!(
+                        "{why} The request goes through the `proxy` in archive.conf, so check that first."
+                    );
+                    Fault { kind: Kind::Unanswered, why }
                 }
                 Err(fault) => fault,
             };
@@ -362,6 +372,11 @@ fn body_of(mut reply: Response<Body>) -> Attempt<Option<Vec<u8>>> {
         404 if error_code(&body) == "NoSuchKey" => Ok(None),
         status => Err(Fault::of_reply(status, &body)),
     }
+}
+
+/// The file with the authorities that the system below `root` trusts.
+pub(super) fn system_authorities(root: &Path) -> Option<PathBuf> {
+    SYSTEM_AUTHORITIES.iter().map(|file| root.join(file)).find(|file| file.exists())
 }
 
 fn read_file(file: &Path) -> Result<Vec<u8>> {
