@@ -337,6 +337,19 @@ fn with_helm_each_namespace_has_its_own_archive_and_the_application_takes_furthe
 }
 
 #[test]
+fn with_helm_the_pods_that_reach_the_store_get_the_token_of_the_named_account() {
+    let values =
+        "archive.url=s3://b?region=r,archive.existingSecret=s,archive.serviceAccount=own,backup.claim=b";
+    let rendered = must(render(values));
+    let (archiver, job) = (object(&rendered, "Deployment"), object(&rendered, "CronJob"));
+    for pod in [&archiver["spec"], &job["spec"]["jobTemplate"]["spec"]].map(|it| &it["template"]["spec"]) {
+        assert_eq!(pod["serviceAccountName"], "own");
+        assert!(pod["volumes"].to_string().contains("sts.amazonaws.com"), "{pod}");
+        assert!(pod["containers"][0]["volumeMounts"].to_string().contains("/etc/redoubt-token"), "{pod}");
+    }
+}
+
+#[test]
 fn with_helm_named_zones_keep_each_write_in_two_unless_the_values_choose_one() {
     for (values, expected) in [
         ("mode=sentinel", None),

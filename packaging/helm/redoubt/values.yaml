@@ -141,6 +141,10 @@ archive:
   existingSecret: ""
   # The PersistentVolumeClaim that is mounted at /archive.
   claim: ""
+  # A ServiceAccount of yours, as which the pods that reach the store run. They get its token for `tokenAudience` at
+  # /etc/redoubt-token/token, for a line `web-identity` in `config`.
+  serviceAccount: ""
+  tokenAudience: sts.amazonaws.com
   # Further lines for archive.conf, such as `keep 30d`.
   config: ""
 

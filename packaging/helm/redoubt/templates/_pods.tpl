@@ -24,6 +24,12 @@ affinity: {{ toJson . }}
 {{- end }}
 {{- end }}
 
+{{- /* The volume with the token of `archive.serviceAccount`. A release that reuses older values has no audience. */}}
+{{- define "redoubt.storeToken" -}}
+{{- $token := dict "path" "token" "audience" (.Values.archive.tokenAudience | default "sts.amazonaws.com") -}}
+- {name: token, projected: {sources: [{serviceAccountToken: {{ toJson $token }}}]}}
+{{- end }}
+
 {{- define "redoubt.hookPolicy" -}}
 # The verb retries by itself, so only a pod that was evicted or killed is replaced. 143 is the end of its time.
 podFailurePolicy:

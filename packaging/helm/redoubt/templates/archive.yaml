@@ -27,6 +27,9 @@ spec:
       {{- toYaml $metadata | nindent 6 }}
     spec:
       {{- toYaml $pod | nindent 6 }}
+      {{- with .Values.archive.serviceAccount }}
+      serviceAccountName: {{ quote . }}
+      {{- end }}
       {{- range $list, $verb := dict "initContainers" "create" "containers" "run" }}
       {{ $list }}:
         - name: {{ $verb }}
@@ -40,6 +43,9 @@ spec:
             - {name: files, mountPath: /etc/redoubt}
             - {name: secret, mountPath: /etc/redoubt-archive}
             - {name: tmp, mountPath: /tmp}
+            {{- if $.Values.archive.serviceAccount }}
+            - {name: token, mountPath: /etc/redoubt-token}
+            {{- end }}
             {{- if $.Values.archive.claim }}
             - {name: archive, mountPath: /archive}
             {{- end }}
@@ -48,6 +54,9 @@ spec:
         {{- include "redoubt.files" . | nindent 8 }}
         - {name: secret, secret: {secretName: {{ quote .Values.archive.existingSecret }}, defaultMode: 288}}
         - {name: tmp, emptyDir: {}}
+        {{- if .Values.archive.serviceAccount }}
+        {{- include "redoubt.storeToken" . | nindent 8 }}
+        {{- end }}
         {{- with .Values.archive.claim }}
         - {name: archive, persistentVolumeClaim: {claimName: {{ quote . }}}}
         {{- end }}

@@ -1,6 +1,7 @@
 {{- if .Values.backup.claim }}
 {{- /* A Job from this template restores from a bucket, since the archiver's pod has no place for the data that it replaces. */}}
 {{- $readsBucket := and (.Values.archive).url (not (.Values.archive).claim) }}
+{{- $account := and $readsBucket (.Values.archive).serviceAccount }}
 apiVersion: batch/v1
 kind: CronJob
 metadata:
@@ -18,6 +19,9 @@ spec:
           {{- include "redoubt.jobMetadata" . | nindent 10 }}
         spec:
           {{- include "redoubt.jobPod" . | nindent 10 }}
+          {{- with $account }}
+          serviceAccountName: {{ quote . }}
+          {{- end }}
           restartPolicy: Never
           containers:
             - name: backup
@@ -33,7 +37,13 @@ spec:
                 {{- if $readsBucket }}
                 - {name: secret, mountPath: /etc/redoubt-archive}
                 {{- end }}
+                {{- if $account }}
+                - {name: token, mountPath: /etc/redoubt-token}
+                {{- end }}
           volumes:
+            {{- if $account }}
+            {{- include "redoubt.storeToken" . | nindent 12 }}
+            {{- end }}
             {{- include "redoubt.files" . | nindent 12 }}
             - {name: tmp, emptyDir: {}}
             - {name: backups, persistentVolumeClaim: {claimName: {{ quote .Values.backup.claim }}}}
