@@ -80,6 +80,16 @@ async function failoverShows(page) {
   assert.equal(await host.locator("> button:focus").count(), 1);
 }
 
+/** An event that the page lacks is to it like a new one. The next must remain the same element, and so stay unfolded. */
+async function eventsKeepTheirElements(page) {
+  const events = page.locator("#timeline ol > li");
+  const [first, second] = [await events.first().elementHandle(), await events.nth(1).elementHandle()];
+  const [firstId, secondId] = [await first.getAttribute("id"), await second.getAttribute("id")];
+  await first.evaluate((event) => event.remove());
+  await page.locator(`[id="${firstId}"]`).waitFor();
+  assert.deepEqual(await second.evaluate((event) => [event.isConnected, event.id]), [true, secondId]);
+}
+
 async function lostConsoleShows(page) {
   for (const [signal, shown, hidden] of [
     ["SIGSTOP", "#lost", "#verdict"],
@@ -122,6 +132,7 @@ async function main() {
   await eventually(async () => assert.equal(await compareWithCanStop(page), 3));
   await keyboardReachesEverything(page);
   await failoverShows(page);
+  await eventsKeepTheirElements(page);
   await eventually(() => compareWithCanStop(page));
   await page.setViewportSize({ width: 360, height: 740 });
   assert.equal(await page.evaluate(() => document.documentElement.scrollWidth), 360);

@@ -46,9 +46,15 @@ function update(shown, fresh) {
   for (const { name, value } of fresh.attributes) {
     if (shown.getAttribute(name) !== value) shown.setAttribute(name, value);
   }
-  const [before, after] = [[...shown.childNodes], [...fresh.childNodes]];
-  after.forEach((child, at) => (before[at] ? update(before[at], child) : shown.append(child)));
-  before.slice(after.length).forEach((child) => child.remove());
+  const after = [...fresh.childNodes];
+  after.forEach((child, at) => {
+    const present = shown.childNodes[at];
+    // A new element goes in before one that only moves down, so that what is unfolded stays with its event.
+    const moves = present instanceof Element && present.id && after.slice(at + 1).some((it) => it instanceof Element && it.id === present.id);
+    if (present && !moves) update(present, child);
+    else shown.insertBefore(child, present ?? null);
+  });
+  [...shown.childNodes].slice(after.length).forEach((child) => child.remove());
 }
 
 /**

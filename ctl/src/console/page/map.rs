@@ -126,6 +126,10 @@ impl Map<'_> {
     /// The nodes that a host has of one shard.
     fn cell(&self, number: usize, shard: usize, nodes: &[&Node]) -> Html {
         let deployment = self.deployment;
+        // A master that was replaced while it is down has no slots, so nothing tells which shard it has a copy of.
+        let is_unplaced =
+            |node: &&Node| !node.member.answers() && deployment.shards[node.shard].slots.is_empty();
+        let lack = if nodes.iter().any(is_unplaced) { "No known copy" } else { "No copy" };
         let nodes = Vec::from_iter(nodes.iter().filter(|node| node.shard == shard));
         let number = (deployment.mode == Mode::Cluster && !deployment.shards[shard].slots.is_empty())
             .then_some(number);
@@ -137,7 +141,7 @@ impl Map<'_> {
         html! {
             @for node in &nodes { (self.row(&node.member, Role::of(deployment, node), number, &detail(node))) }
             @if let Some(number) = number.filter(|_| nodes.is_empty() && !self.is_dense) {
-                div.row.vacant { "No copy of shard " (number) }
+                div.row.vacant { (lack) " of shard " (number) }
             }
         }
     }
@@ -207,6 +211,23 @@ impl Map<'_> {
         }
     }
 
+    /// Who takes over if a master's host fails. Only an in-sync set tells that beforehand.
+    fn takeover(&self, master: &Node) -> Html {
+        let deployment = self.deployment;
+        let can_succeed = |node: &&Node| {
+            node.member.answers() && node.member.host != master.member.host && deployment.is_in_set(node)
+        };
+        let successors = Vec::from_iter(deployment.replicas_of(master.shard).filter(can_succeed));
+        let place = self.order.iter().position(|shard| *shard == master.shard);
+        html! {
+            @if successors.is_empty() { "A replica" }
+            @for (at, node) in successors.iter().enumerate() { @if at > 0 { " or " } (member_link(&node.member.to_string())) }
+            " takes over "
+            @if let (Mode::Cluster, Some(place)) = (deployment.mode, place) { "shard " (place + 1) " " }
+            "from " (member_link(&master.member.to_string())) "."
+        }
+    }
+
     fn consequences(&self, host: &Host, nodes: &[&Node]) -> Html {
         if host.is_down {
             return html! { p { (stop_verdict(host)) } p { "No member on this host answers. The findings say what to do." } };
@@ -220,7 +241,7 @@ impl Map<'_> {
                     p { span.tag.bad { (Tone::Bad) "Clients are refused already" } }
                 } @else if host.loss.is_harmless() {
                     p { span.tag.good { (Tone::Good) "Service goes on, with its data" } }
-                    ul { @for it in masters { li { "A replica takes over from " (member_link(&it.member.to_string())) "." } } }
+                    ul { @for it in masters { li { (self.takeover(it)) } } }
                 }
                 @for (harm, reasons) in harms.iter().filter(|(_, reasons)| !reasons.is_empty()) {
                     p { span.tag.bad { (Tone::Bad) (harm) } }

@@ -174,3 +174,50 @@ fn a_master_without_its_cable_is_not_shown_with_the_virtual_ip() {
     assert!(page.contains("<b>Outage:</b> The virtual IP") && page.contains(">no carrier<"));
     assert!(!page.contains(">10.0.0.100<"));
 }
+
+#[test]
+fn a_dead_host_heads_the_page_and_is_not_said_to_lack_the_shard_that_it_served() {
+    let mut deployment = cluster(3, 3, 2);
+    // Its master has been replaced, and now forms a shard without slots.
+    deployment.shards[0].master = 1;
+    deployment.nodes[1].member.info = Info::parse("run_id:1\nrole:master");
+    deployment.nodes[0].shard = 3;
+    deployment.shards.push(Shard { master: 0, slots: (0..0).collect() });
+    for node in deployment.nodes.iter_mut().filter(|node| node.member.host == "10.0.0.1") {
+        (node.member.absence, node.member.info) =
+            (Some(Absence::Down("It is silent.".into())), Info::default());
+    }
+    let page = page("dead-host-of-a-cluster", &board(deployment));
+    assert!(page.contains(":</b> Host 10.0.0.1 is down."), "{page}");
+    let card = page.split("data-host=").nth(1).unwrap();
+    assert!(card.contains("No known copy of shard 1") && !card.contains("No copy"), "{card}");
+}
+
+#[test]
+fn the_panel_of_a_host_names_the_successor_and_the_shard() {
+    let text = |deployment| {
+        let page = page("successor", &board(deployment));
+        String::from_iter(page.split('<').filter_map(|part| Some(part.split_once('>')?.1)))
+    };
+    let mut deployment = cluster(3, 3, 2);
+    assert!(text(deployment.clone()).contains("A replica takes over shard 2 from 10.0.0.2:7001."));
+    for (copy, node) in deployment.nodes[..2].iter_mut().enumerate() {
+        node.member.info.read(&format!("\ninsync_state:serving\ninsync_copy:{copy}\ninsync_set:0,1"));
+    }
+    assert!(text(deployment).contains("10.0.0.2:7000 takes over shard 1 from 10.0.0.1:7000."));
+}
+
+#[test]
+fn a_planned_change_of_the_master_is_titled_as_a_switchover() {
+    use redoubt_history::{Cause, Event, Failover, Record};
+    for (cause, title) in
+        [(Cause::Switchover, "Switchover"), (Cause::Shutdown, "Switchover"), (Cause::Down, "Failover")]
+    {
+        let event = Event::Failover(Box::new(Failover { cause: Some(cause), ..Failover::default() }));
+        let entry = crate::verbs::monitoring::history::Entry {
+            record: Record { time_ms: 1, event },
+            seen_by: Vec::new(),
+        };
+        assert_eq!(timeline::title(&entry), title);
+    }
+}

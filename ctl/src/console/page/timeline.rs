@@ -1,7 +1,7 @@
 //! The history as a timeline, the newest event first.
 
 use maud::{Html, html};
-use redoubt_history::{Event, Failover, Lacked, LastRun};
+use redoubt_history::{Cause, Event, Failover, Lacked, LastRun};
 
 use super::View;
 use super::parts::{clock, counted, member_link, percent, prose};
@@ -27,7 +27,8 @@ pub fn is_failover(entry: &Entry) -> bool {
 }
 
 pub fn title(entry: &Entry) -> &'static str {
-    match entry.record.event {
+    match &entry.record.event {
+        Event::Failover(it) if matches!(it.cause, Some(Cause::Switchover | Cause::Shutdown)) => "Switchover",
         Event::Failover(_) => "Failover",
         Event::Start { last_run: LastRun::Unknown, .. } => "Start",
         Event::Start { last_run: LastRun::Clean, .. } => "Restart",
@@ -84,8 +85,12 @@ fn item(alike: &[&Entry]) -> Html {
     let sentence =
         |entry: &Entry, text: String| html! { p { (member_link(&subject(entry))) " " (text) "." } };
     let first = alike[0];
+    // The page keeps an item unfolded by its id. The oldest event stays when newer ones join the item.
+    let oldest = alike[alike.len() - 1];
+    let id =
+        format!("event-{}-{}-{}", oldest.record.time_ms, words::name(&oldest.record.event), subject(oldest));
     html! {
-        li.(words::name(&first.record.event)) {
+        li.(words::name(&first.record.event)) id=(id) {
             header { b { (title(first)) } small { (clock(first.record.time_ms)) } }
             @if let Event::Failover(failover) = &first.record.event {
                 (sentence(first, words::cause(failover)))

@@ -5,7 +5,7 @@ use redoubt_admin::deployment::findings::{Cause, Finding, Gravity, by_cause};
 use redoubt_admin::deployment::maintenance::span;
 
 use super::parts::{Tone, command, counted, fact, number, prose};
-use crate::console::board::Board;
+use crate::console::board::{Board, Host};
 use crate::verbs::monitoring::history::possible_loss;
 use crate::verbs::monitoring::status::other_masters;
 
@@ -47,7 +47,15 @@ impl Verdict<'_> {
             Gravity::Degraded => "No outage was found, but a member does not do its part.",
             Gravity::Risk => "All members work, but a failure or the passing of time would do harm.",
         };
-        let subject = main_clause(&first.finding.text).to_owned();
+        let is_cause = |host: &&Host| {
+            let mut members = deployment.members().filter(|member| member.host == host.name);
+            host.is_down && members.any(|member| first.finding.members == [member.to_string()])
+        };
+        let clause = main_clause(&first.finding.text);
+        let subject = match board.picture.hosts.iter().find(is_cause) {
+            Some(host) if clause.ends_with(" is down") => format!("Host {} is down", host.name),
+            _ => clause.to_owned(),
+        };
         Verdict { board, tone: Tone::of(gravity), word: word(gravity), subject, meaning: meaning.into() }
     }
 }

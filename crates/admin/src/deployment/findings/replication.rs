@@ -169,8 +169,12 @@ fn judge_replica(deployment: &Deployment, replica: &Node, found: &mut Found) {
         return found.add(Degraded, "master-replaced", [member], text, fix);
     }
     if replica.acts_as_master() {
-        let text =
-            format!("Node {member} acts as a second master beside {master}, and its writes will be lost.");
+        let text = match info.awaits_set() {
+            true => format!("Node {member} does not follow the master {master} yet. It takes no writes."),
+            false => {
+                format!("Node {member} acts as a second master beside {master}, and its writes will be lost.")
+            }
+        };
         return found.add(Degraded, "second-master", [member], text, correct());
     }
     let Some(flaw) = deployment.flaw_of(replica) else { return };

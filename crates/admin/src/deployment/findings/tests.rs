@@ -113,6 +113,16 @@ fn a_second_master_is_first_left_to_the_sentinels() {
 }
 
 #[test]
+fn a_returned_master_that_waits_for_its_set_is_not_said_to_lose_writes() {
+    for (state, loses) in [("off", true), ("waiting", false), ("stalled", false)] {
+        let mut deployment = under_sentinels("ab", "abc");
+        deployment.nodes[1].member.info = Info::parse(&format!("role:master\ninsync_state:{state}"));
+        let finding = deployment.findings().into_iter().find(|it| it.name == "second-master").unwrap();
+        assert_eq!(finding.text.contains("will be lost"), loses, "{}", finding.text);
+    }
+}
+
+#[test]
 fn a_repaired_disk_is_followed_by_the_rewrite_that_failed_on_it() {
     let mut deployment = cluster(&["ab"]);
     deployment.nodes[1]
