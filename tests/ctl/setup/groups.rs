@@ -24,8 +24,12 @@ fn with_netns_verbs_refuse_or_say_what_they_leave_out() {
         site.ctl("password renew --yes").await.ends(1, &["further masters than queues"]);
         assert_eq!(fs::read(site.out().join("deployment.json")).unwrap(), secrets);
         site.ctl("archive run --master-name sessions").await.ends(1, &["is for queues", "--archive"]);
-        site.until("restart --command true --since 1 --yes", 0, "Only the nodes of queues were restarted")
-            .await;
+        site.until(
+            "restart --command true{host}{port} --since 1 --yes",
+            0,
+            "Only the nodes of queues were restarted",
+        )
+        .await;
         site.until("drain 10.0.0.1 --yes", 3, "still has the master of sessions").await;
         site.until("drain 10.0.0.1:6379 --yes", 0, "only queues was checked").await;
 
