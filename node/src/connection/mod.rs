@@ -124,8 +124,6 @@ pub struct Connection<S> {
     closing: bool,
     /// The state of a dismissed client, as of its last batch.
     dismissal: Option<Dismissal>,
-    /// The client is dismissed, and [`Session::understands_farewell`].
-    gets_farewell: bool,
     /// The connection has freed input room that it did not use, and owns no buffer again until much arrives at once.
     is_slow: bool,
     /// The pending messages have waited for others once, and go out next.
@@ -160,7 +158,6 @@ impl<S: Socket> Connection<S> {
             output_ended: false,
             closing: false,
             dismissal: None,
-            gets_farewell: false,
             is_slow: false,
             has_gathered: false,
             quits_on_errors: false,

@@ -79,10 +79,15 @@ impl<S: Socket> Connection<S> {
         true
     }
 
+    fn gets_farewell(&self) -> bool {
+        let core = self.client.shared.visit();
+        core.engine.clients.sessions.get(self.client.id).is_some_and(|session| session.understands_farewell())
+    }
+
     /// Sends the last replies, and ends the connection.
     pub(super) async fn part(&mut self) {
         // The farewell follows the replies. If one of them fails at its barrier, nothing after it is sent.
-        if self.gets_farewell
+        if self.gets_farewell()
             && let Some(output) = self.work.get_or_insert_with(Workspace::take).replies.pushes()
         {
             output.extend_from_slice(FAREWELL);

@@ -208,7 +208,6 @@ impl<S: Socket> Connection<S> {
             _ => input.free(),
         };
         let (replica, dismissal) = (batch.session().replica, batch.session().dismissal());
-        self.gets_farewell = dismissal.is_some() && batch.session().understands_farewell();
         if batch.session().is_owed {
             self.may_be_owed = true;
             self.outbox.owe();
