@@ -5,6 +5,8 @@
 //! keys can be kept in one slot. Source: the Redis cluster specification, "Key distribution
 //! model" and "Hash tags".
 
+use std::sync::LazyLock;
+
 /// The number of slots of a cluster.
 pub const SLOT_COUNT: u16 = 16384;
 
@@ -66,6 +68,22 @@ pub fn hash_tag(key: &[u8]) -> Option<&[u8]> {
     let after = &key[open + 1..];
     let close = memchr::memchr(b'}', after)?;
     (close > 0).then(|| &after[..close])
+}
+
+/// A name that begins with `start`, and lies in this slot.
+pub fn key_in_slot(start: &str, slot: u16) -> String {
+    static TAGS: LazyLock<Vec<u32>> = LazyLock::new(|| {
+        let (mut tags, mut missing, mut number) = (vec![0; SLOT_COUNT.into()], SLOT_COUNT, 0u32);
+        while missing > 0 {
+            number += 1;
+            let tag = &mut tags[usize::from(key_slot(number.to_string().as_bytes()))];
+            if *tag == 0 {
+                (*tag, missing) = (number, missing - 1);
+            }
+        }
+        tags
+    });
+    format!("{start}:{{{}}}", TAGS[usize::from(slot)])
 }
 
 /// CRC-16/XMODEM of `bytes`.

@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use indicatif::HumanBytes;
 use redoubt_persist::rdb::{EncodeOptions, Encoder, Head, MIN_WRITE_VERSION};
 use redoubt_wire::slot_set::SlotSet;
+use redoubt_wire::slots::key_in_slot;
 
 use super::contents::{Contents, Foreign, Share};
-use super::target::key_in_slot;
 use crate::deployment::{Deployment, Node};
 use crate::link::info::release;
 use crate::link::{Address, Batch, Link, is_error, text};

@@ -9,13 +9,13 @@ use indicatif::{HumanBytes, ProgressBar};
 use redoubt_persist::rdb::kind;
 use redoubt_persist::rdb::outline::{Key, Record};
 use redoubt_wire::resp::value::Value;
-use redoubt_wire::slots::key_slot;
+use redoubt_wire::slots::{key_in_slot, key_slot};
 
 use super::now_ms;
 use super::packer::Packer;
 use super::source::Source;
 use super::spool::Reader;
-use super::target::{Commands, Job, Target, key_in_slot};
+use super::target::{Commands, Job, Target};
 use crate::deployment::{Deployment, lease, marks};
 use crate::link::{Batch, Link, is_error, text};
 use crate::{Admin, Error, Result, error};

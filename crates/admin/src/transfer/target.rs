@@ -3,7 +3,6 @@
 //! An error of the kind [`Refused`](crate::Kind::Refused) is final. After the others, the masters have to be found again.
 
 use std::io::{self, BufWriter, Write};
-use std::sync::LazyLock;
 use std::time::Duration;
 
 use redoubt_net::blocking::Connection;
@@ -93,22 +92,6 @@ impl Patience {
         let advice = "When that is fixed, run this again to go on.";
         self.0.pause(&obstacle).map_err(|error| Error::refused(error.advise(advice)))
     }
-}
-
-/// A name that begins with `start`, and lies in this slot.
-pub fn key_in_slot(start: &str, slot: u16) -> String {
-    static TAGS: LazyLock<Vec<u32>> = LazyLock::new(|| {
-        let (mut tags, mut missing, mut number) = (vec![0; SLOT_COUNT.into()], SLOT_COUNT, 0u32);
-        while missing > 0 {
-            number += 1;
-            let tag = &mut tags[usize::from(key_slot(number.to_string().as_bytes()))];
-            if *tag == 0 {
-                (*tag, missing) = (number, missing - 1);
-            }
-        }
-        tags
-    });
-    format!("{start}:{{{}}}", TAGS[usize::from(slot)])
 }
 
 /// The start of a command, for a message.

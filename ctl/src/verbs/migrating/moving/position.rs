@@ -11,9 +11,8 @@
 use std::fmt::{self, Write};
 
 use redoubt_admin::link::info::Info;
-use redoubt_admin::transfer::target::key_in_slot;
 use redoubt_persist::rdb::crc64;
-use redoubt_wire::slots::SLOT_COUNT;
+use redoubt_wire::slots::{SLOT_COUNT, key_in_slot};
 
 use crate::transfer::filter::POSITION_PREFIX;
 
