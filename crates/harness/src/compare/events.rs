@@ -15,8 +15,9 @@ const DAY_MS: f64 = 86_400_000.0;
 /// votes just before its pause.
 const SLACK_MS: f64 = 50.0;
 /// Substrings of the nodes' log lines that report a change, in lower case. A Sentinel's events begin with + or -.
-const TELLING: [&str; 19] = [
+const TELLING: [&str; 20] = [
     "as failing",
+    "has stopped answering",
     "fail message",
     "clear fail",
     "election",
@@ -164,15 +165,17 @@ pub(super) fn phases(outage: Outage, events: &[Event], shard: &[&str]) -> Option
             (during[..promoted].iter().rposition(|event| says(event, &["+elected-leader"]))?, promoted)
         }
     };
-    let detected = during.iter().find(|event| {
+    // A cluster's replica takes over from a silent host without waiting for the verdict of the others. Only its own word
+    // counts then, since the host that is cut off finds all others silent.
+    let is_verdict = |event: &Event| {
         says(event, &["+odown", "Marking node", "FAIL message"])
-            && event
-                .text
-                .rsplit("about")
-                .take(1)
-                .flat_map(str::split_whitespace)
-                .any(|word| shard.contains(&word))
-    });
+            || (says(event, &["The host of"]) && event.source == during[elected].source)
+    };
+    let is_about_shard = |event: &Event| {
+        let subject = event.text.rsplit("about").next().unwrap_or_default();
+        subject.split_whitespace().any(|word| shard.contains(&word) && word != during[elected].source)
+    };
+    let detected = during.iter().find(|event| is_verdict(event) && is_about_shard(event));
     let [elected_ms, promoted_ms] =
         [elected, promoted].map(|index| during[index].at_ms.clamp(from_ms, to_ms));
     let detected_ms = detected.map_or(from_ms, |event| event.at_ms.clamp(from_ms, elected_ms));
@@ -223,6 +226,17 @@ mod tests {
         ];
         assert_eq!(parts(&events), Some([1_000.0, 10.0, 20.0, 70.0]));
         assert_eq!(parts(&events[..2]), None);
+    }
+
+    #[test]
+    fn the_silence_of_a_host_is_a_clusters_detection_and_no_part_of_its_election() {
+        let events = [
+            event(500.0, "node-1", "The host of node-4 (node-4) has stopped answering"),
+            event(600.0, "node-4", "The host of node-2 (node-2) has stopped answering"),
+            event(1_000.0, "node-4", "The host of node-1 (node-1) has stopped answering"),
+            event(1_050.0, "node-4", "Failover election won: I'm the new master."),
+        ];
+        assert_eq!(parts(&events), Some([900.0, 50.0, 0.0, 150.0]));
     }
 
     #[test]
