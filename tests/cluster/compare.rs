@@ -48,6 +48,7 @@ fn a_killed_master_shows_in_both_modes_with_its_phases() {
         assert!(read(&scratch, &format!("run/{}/history-1.jsonl", round.folder)).contains("final"));
     }
     assert!(read(&scratch, "run/report.html").contains("<svg"));
+    assert!(read(&scratch, "run/report.html").contains("This is not Redoubt's default deployment"));
 }
 
 #[test]
@@ -60,6 +61,8 @@ fn with_netns_both_modes_lose_writes_in_a_partition_and_the_verdict_names_the_se
     assert_eq!(targets, [0, 0, 1, 1]);
     for (series, round) in comparison.series.iter().map(|series| (series, &series.rounds[0])) {
         assert_eq!(round.findings.lost > 0, series.target_sync_replicas == 0, "{}", round.folder);
+        let phases = round.phases.unwrap();
+        assert!(phases.detection_ms > phases.election_ms, "{phases:?} {:?}", round.events);
         assert_eq!(round.requests.iter().filter(|point| point.is_lost).count(), round.findings.lost);
     }
     assert!(read(&scratch, "run/report.json").contains("`target-sync-replicas 1`, which lost none"));
@@ -143,6 +146,7 @@ fn a_failure_of_the_lab_is_no_finding() {
     for (line, status, complaint) in [
         ("compare --scenario own.yaml --dry-run", 0, "all nodes: no-such-directive 1"),
         ("compare --scenario own.yaml --dry-run", 0, "checked only when the servers start"),
+        ("compare --dry-run", 0, "on 3 hosts from `redoubtctl init`"),
         (COMPARE, 1, "could not measure 2 of the rounds"),
         (COMPARE, 1, "run is not empty"),
         ("compare --scenario absent.yaml", 1, "absent.yaml: No such file"),

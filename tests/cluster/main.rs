@@ -24,6 +24,7 @@ mod lab_init;
 mod lab_report;
 mod lab_size;
 mod lab_up;
+mod lab_workload;
 mod last_copy;
 mod member;
 mod migration;

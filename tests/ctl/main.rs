@@ -17,6 +17,7 @@ mod large;
 mod monitoring;
 mod moving;
 mod obey;
+mod record;
 mod settings;
 mod setup;
 mod shards;

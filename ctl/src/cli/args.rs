@@ -69,6 +69,8 @@ pub enum Verb {
     Verify(super::verify::Arguments),
     /// Copy a deployment or a file into another deployment, follow its writes, and cut over
     Move(super::moving::Arguments),
+    /// Record what applications send, and say whether a cluster can serve it
+    Record(super::record::Arguments),
     /// Show, compare or set the directives of all members
     Config(super::config::Arguments),
     /// Show, compare or change the users of all members

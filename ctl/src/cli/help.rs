@@ -18,7 +18,7 @@ Examples:
 The manual: docs/redoubtctl.md in the sources, and in /usr[/local]/share/doc/redoubt on each host";
 
 /// The verbs in the groups of the manual.
-const GROUPS: [(&str, &str); 11] = [
+const GROUPS: [(&str, &str); 12] = [
     ("Hosts", "init deploy rebuild add remove"),
     ("Security", "cert"),
     ("Monitoring", "status can-stop history"),
@@ -27,6 +27,7 @@ const GROUPS: [(&str, &str); 11] = [
     ("A standby site", "switch-site"),
     ("Troubleshooting", "recover report"),
     ("Backups", "archive backup restore"),
+    ("Choosing a mode", "record"),
     ("Migrating", "move verify"),
     ("Cluster", "cluster"),
     ("Kubernetes", "kubernetes"),
@@ -90,6 +91,8 @@ archive run --archive archive.conf
 backup /backups
 restore /backups
 restore --to 'yesterday 14:30' --match 'cart:*'
+record 10.0.9.1:6379 shop.workload
+record @old.conf shop.workload --for 10m
 move 10.0.9.1:6379 10.0.0.1:6379
 move 10.0.9.1:6379 10.0.0.1:6379 --cut-over
 verify 10.0.9.1:6379 10.0.0.1:6379

@@ -15,7 +15,7 @@ use crate::verbs::backups::{archive, backup, restore};
 use crate::verbs::hosts::{add, data_guard, deploy, init, remove};
 use crate::verbs::maintenance::settings::{config, password, user};
 use crate::verbs::maintenance::{drain, pause, restart, switch_site, switchover};
-use crate::verbs::migrating::{moving, verify};
+use crate::verbs::migrating::{moving, record, verify};
 use crate::verbs::monitoring::{can_stop, history, status};
 use crate::verbs::{cert, cluster, recover};
 use crate::{console, kubernetes};
@@ -66,6 +66,7 @@ fn carry_out(ctl: &mut Ctl, verb: Verb) -> Result {
         Verb::Restore(args) => restore::run(ctl.at_all_databases(&args.target)?.alone("restore")?, &args),
         Verb::Verify(args) => verify::run(ctl, &args),
         Verb::Move(args) => moving::run(ctl, &args),
+        Verb::Record(args) => record::run(ctl, &args),
         Verb::Config(args) => config::run(ctl.at(&args.target)?.alone_if(args.changes(), "config")?, &args),
         Verb::User(args) => user::run(ctl.at(&args.target)?.alone_if(args.changes(), "user")?, &args),
         Verb::Password(args) => {

@@ -1,21 +1,32 @@
 //! The command line of `redoubt-lab compare`, and what the benchmarks that are made of its rounds share with it.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use clap::Args;
+use redoubt_engine::commands::COMMANDS;
 use redoubt_harness::binaries::Binaries;
 use redoubt_harness::compare::results::Mode;
+use redoubt_harness::compare::workload::Workload;
 use redoubt_harness::compare::{Runner, Scenarios, System};
 use redoubt_harness::tool::shell_word;
 use redoubt_harness::{LabError, Result};
+use redoubt_workload::recording::Recording;
 
 use super::common::{InitArgs, count};
 
 #[derive(Args, Debug)]
 pub struct CompareArgs {
-    /// A scenario's file, or a folder of them such as configs/lab; repeat it [default: the master is killed]
+    /// A scenario's file, or a folder of them such as configs/lab; repeat it [default: a master's host dies, in
+    /// the deployment of `redoubtctl init`]
     #[arg(long, value_name = "PATH")]
     scenario: Vec<PathBuf>,
+    /// A recording of `redoubtctl record`, to replay on data of the same shape and size; implies --init
+    #[arg(long, value_name = "FILE")]
+    workload: Option<PathBuf>,
+    /// Replay this percentage of the recording's keys and of its rate, from 0.01 to 1000 [default: 100]
+    #[arg(long, value_name = "PERCENT", requires = "workload", value_parser = percentage)]
+    scale: Option<f64>,
     /// Rounds for each system, mode and setting, each on a fresh deployment
     #[arg(long, value_name = "N", default_value_t = 5, value_parser = count(1..=1000))]
     rounds: usize,
@@ -68,13 +79,18 @@ impl RunArgs {
 
 pub async fn run(args: CompareArgs) -> Result<()> {
     let mut scenarios = Scenarios::load(&args.scenario, args.mode)?;
-    if args.init.init {
+    if args.init.init || args.workload.is_some() {
         scenarios.use_init(&args.init.init_option)?;
     }
     if !args.target_sync_replicas.is_empty() {
         scenarios.set_targets(&distinct(args.target_sync_replicas));
     }
+    let workload = args.workload.map(|file| read_workload(&file, args.scale.unwrap_or(100.0))).transpose()?;
     scenarios.describe(args.run.seed);
+    if let Some(workload) = &workload {
+        println!("{}", crate::report::workload(&workload.text).trim_end());
+        scenarios.check_room(workload, args.run.jobs)?;
+    }
     if args.dry_run {
         if scenarios.have_directives() {
             println!("The directives themselves are checked only when the servers start.");
@@ -85,7 +101,18 @@ pub async fn run(args: CompareArgs) -> Result<()> {
         println!("\n{}", crate::report::write(comparisons, folder)?.trim_end());
         Ok(())
     };
-    scenarios.compare(&args.run.runner()?, args.rounds, &command_line(), report).await
+    scenarios.compare(&args.run.runner()?, args.rounds, workload.map(Arc::new), &command_line(), report).await
+}
+
+fn read_workload(file: &Path, percent: f64) -> Result<Workload> {
+    let recording = Recording::read(file, |words| Some(COMMANDS.resolve(words).ok()?.spec));
+    let name = file.file_name().unwrap_or_default().to_string_lossy();
+    Workload::new(&name, recording.map_err(LabError::Other)?, percent)
+}
+
+fn percentage(word: &str) -> Result<f64, String> {
+    let percent = word.trim_end_matches('%').parse().ok().filter(|percent| (0.01..=1000.0).contains(percent));
+    percent.ok_or_else(|| "write a number from 0.01 to 1000, such as 10".into())
 }
 
 pub fn demand_distinct_names(systems: &[System]) -> Result<()> {

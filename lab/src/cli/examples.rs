@@ -18,6 +18,12 @@ const EXAMPLES: &[(&str, &str, &str)] = &[
     ("up", "Start a cluster of fifteen nodes", "--mode cluster --masters 5 --replicas 2"),
     ("status", "Look once at the deployment with the id 4711", "4711 --once"),
     ("down", "End everything that `up` has started", "--all"),
+    (
+        "compare",
+        "Replay your application, as `redoubtctl record` has recorded it",
+        "--workload shop.workload",
+    ),
+    ("compare", "Replay a tenth of it", "--workload shop.workload --scale 10"),
     ("compare", "Measure the installed Redis as well", "--also redis=/usr/bin"),
     ("compare", "Cut a master off", "--scenario configs/lab/partition.yaml"),
     (

@@ -3,7 +3,9 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use redoubt_harness::compare::results::{Comparison, Mode, Round, ScenarioText, Series, late_warning};
+use redoubt_harness::compare::results::{
+    Comparison, Mode, Round, ScenarioText, Series, WorkloadText, late_warning,
+};
 use redoubt_harness::statistics::median;
 use redoubt_harness::statistics::percentile;
 use serde::Serialize;
@@ -20,6 +22,8 @@ const SAME_EVENT_MS: f64 = 500.0;
 #[derive(Serialize)]
 pub struct Report<'a> {
     pub verdict: String,
+    /// Sentences on what speaks for each mode, and on what the figures leave open.
+    pub reasons: Vec<String>,
     /// A warning if the verdict may say more about the machine than about the systems.
     pub warning: Option<String>,
     /// Findings about the systems that the tables do not show.
@@ -27,6 +31,7 @@ pub struct Report<'a> {
     /// Rounds that the lab could not measure.
     pub lab_failures: Vec<String>,
     pub scenario: &'a ScenarioText,
+    pub workload: Option<&'a WorkloadText>,
     pub command: &'a str,
     pub seed: u64,
     pub started: String,
@@ -140,8 +145,11 @@ impl Report<'_> {
         }
         let machine = &comparison.machine;
         let started = jiff::Timestamp::from_second(comparison.started_unix_s as i64).unwrap_or_default();
+        let (verdict, reasons) = verdict::of(&series, comparison.workload.as_ref());
         Report {
-            verdict: verdict::of(&series),
+            verdict,
+            reasons,
+            workload: comparison.workload.as_ref(),
             warning: late_warning(comparison.series.iter().flat_map(|series| &series.rounds)),
             findings,
             lab_failures,

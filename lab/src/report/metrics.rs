@@ -1,6 +1,6 @@
 //! The metrics of a report: each figure's name, its unit, and how it is read from one round.
 
-use redoubt_harness::compare::results::{Op, Outcome, Round};
+use redoubt_harness::compare::results::{Op, Outcome, ReplayCounts, Round};
 use redoubt_harness::statistics::{median, percentile};
 
 /// A metric: one kind of figure in the report.
@@ -41,10 +41,17 @@ const fn harm(
 
 pub const OUTAGE: Metric =
     metric("outage_ms", "Longest outage", "ms", |round| Some(round.outage.length_ms()));
-pub const UNSUCCESSFUL: Metric =
-    metric("unsuccessful_percent", "Requests failed or unanswered", "%", |round| {
-        percent(round.findings.failed + round.findings.unknown, round.findings.requests)
-    });
+pub const P99: Metric =
+    metric("latency_p99_ms", "Latency of successes, p99", "ms", |round| percentile(&latencies(round), 99.0));
+/// The time without a second copy for an average key, which means the same whatever the number of shards.
+pub const ALONE: Metric = metric("mean_alone_ms", "Average key without a second copy", "ms", |round| {
+    Some(round.alone_ms? / round.ranges.max(1) as f64)
+});
+pub const IDLE_MEMORY: Metric =
+    metric("memory_mib", "Memory", "MiB", |round| Some(mib(round.cost?.memory_bytes)));
+const UNSUCCESSFUL: Metric = metric("unsuccessful_percent", "Requests failed or unanswered", "%", |round| {
+    percent(round.findings.failed + round.findings.unknown, round.findings.requests)
+});
 const TWO_MASTERS: Metric =
     harm("two_masters_ms", "Time with two masters", "ms", |round| Some(round.findings.two_masters_ms));
 
@@ -55,7 +62,41 @@ pub const HEADLINE: [Metric; 6] = [
     UNSUCCESSFUL,
     harm("stale_reads", "Stale reads", "", |round| Some(round.findings.stale_reads as f64)),
     TWO_MASTERS,
-    metric("latency_p99_ms", "Latency of successes, p99", "ms", |round| percentile(&latencies(round), 99.0)),
+    P99,
+];
+
+pub const PEAK: Metric = metric("workload_peak_per_s", "Peak throughput", "requests/s", |round| {
+    Some(round.replayed?.peak_per_second)
+});
+pub const REPLAY_MEDIAN: Metric =
+    metric("workload_median_ms", "Latency, median", "ms", |round| round.replayed?.counts.median_ms);
+pub const REPLAY_P99: Metric =
+    metric("workload_p99_ms", "Latency, p99", "ms", |round| round.replayed?.counts.p99_ms);
+pub const REFUSED: Metric = metric("workload_refused_percent", "Refused across slots", "%", |round| {
+    replayed_percent(round, |counts| counts.refused)
+});
+pub const LOADED_MEMORY: Metric = metric("workload_memory_mib", "Memory with the data", "MiB", |round| {
+    Some(mib(round.replayed?.memory_bytes))
+});
+
+/// The metrics of a recorded workload.
+pub const WORKLOAD: [Metric; 9] = [
+    PEAK,
+    metric("workload_served_per_s", "Served amid faults", "requests/s", |round| {
+        Some(round.replayed?.counts.served as f64 / round.replayed?.counts.seconds)
+            .filter(|rate| rate.is_finite())
+    }),
+    REPLAY_MEDIAN,
+    REPLAY_P99,
+    REFUSED,
+    metric("workload_failed_percent", "Failed amid faults", "%", |round| {
+        replayed_percent(round, |counts| counts.failed)
+    }),
+    metric("workload_mismatched_percent", "Errors of stand-in data", "%", |round| {
+        replayed_percent(round, |counts| counts.mismatched)
+    }),
+    metric("workload_data_mib", "Data on the masters", "MiB", |round| Some(mib(round.replayed?.data_bytes))),
+    LOADED_MEMORY,
 ];
 
 /// The metrics of a scenario with a queue.
@@ -74,11 +115,13 @@ pub const PHASES: [Metric; 4] = [
     metric("discovery_ms", "Client discovery", "ms", |round| Some(round.phases?.discovery_ms)),
 ];
 
-pub const EXTENT: [Metric; 1] =
-    [metric("mean_unavailable_ms", "Downtime of an average key", "ms", |round| {
+pub const EXTENT: [Metric; 2] = [
+    metric("mean_unavailable_ms", "Downtime of an average key", "ms", |round| {
         let total_ms: f64 = round.outages.iter().map(|outage| outage.length_ms()).sum();
         Some(total_ms / round.ranges.max(1) as f64)
-    })];
+    }),
+    ALONE,
+];
 
 /// The metrics of the servers' work, as opposed to what clients saw.
 pub const RECOVERY: [Metric; 6] = [
@@ -86,9 +129,7 @@ pub const RECOVERY: [Metric; 6] = [
     metric("alone_ms", "Time without a second copy", "ms", |round| round.alone_ms),
     metric("full_syncs", "Full synchronisations", "", |round| Some(round.full_syncs() as f64)),
     metric("down_reports", "Cluster or master seen down", "", |round| Some(round.down_reports() as f64)),
-    metric("written_mib", "Written to disks", "MiB", |round| {
-        Some(round.written_bytes? as f64 / f64::from(1 << 20))
-    }),
+    metric("written_mib", "Written to disks", "MiB", |round| Some(mib(round.written_bytes?))),
     metric("status_findings", "Findings of status in the end", "", |round| {
         Some(round.status_findings.as_ref()?.len() as f64)
     }),
@@ -121,7 +162,7 @@ pub const HISTORY: [Metric; 6] = [
 
 pub const COST: [Metric; 5] = [
     metric("processes", "Processes", "", |round| Some(round.cost?.processes as f64)),
-    metric("memory_mib", "Memory", "MiB", |round| Some(round.cost?.memory_bytes as f64 / f64::from(1 << 20))),
+    IDLE_MEMORY,
     metric("connections", "Connections", "", |round| Some(round.cost?.connections as f64)),
     metric("messages_per_s", "Messages a second", "", |round| Some(round.cost?.messages_per_s)),
     metric("cpu_percent", "CPU, of one core", "%", |round| Some(round.cost?.cpu_percent)),
@@ -130,6 +171,7 @@ pub const COST: [Metric; 5] = [
 pub fn all() -> impl Iterator<Item = Metric> {
     HEADLINE
         .into_iter()
+        .chain(WORKLOAD)
         .chain(JOBS)
         .chain(LATENCY)
         .chain(PHASES)
@@ -137,6 +179,15 @@ pub fn all() -> impl Iterator<Item = Metric> {
         .chain(RECOVERY)
         .chain(HISTORY)
         .chain(COST)
+}
+
+fn mib(bytes: u64) -> f64 {
+    bytes as f64 / f64::from(1 << 20)
+}
+
+fn replayed_percent(round: &Round, part: fn(&ReplayCounts) -> u64) -> Option<f64> {
+    let counts = round.replayed?.counts;
+    percent(part(&counts) as usize, (counts.served + counts.refused + counts.failed) as usize)
 }
 
 fn percent(part: usize, whole: usize) -> Option<f64> {

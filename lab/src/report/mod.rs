@@ -1,7 +1,8 @@
 //! The report of a comparison: a page, a JSON file, a summary for the terminal, and tables in Markdown.
 //!
 //! `metrics` lists what is reported. `figures` computes and rounds every number once, into the struct that `report.json`
-//! holds, and `verdict` puts it into a sentence. The other files only show that struct, so no two forms can disagree.
+//! holds, and `verdict` puts it into a sentence, from the `weighing` of the modes.
+//! The other files only show that struct, so no two forms can disagree.
 
 pub(crate) mod figures;
 pub(crate) mod metrics;
@@ -11,6 +12,7 @@ mod scale;
 mod text;
 mod timeline;
 mod verdict;
+mod weighing;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -19,6 +21,7 @@ use figures::Report;
 use redoubt_harness::compare::results::Comparison;
 use redoubt_harness::error::{LabError, Result};
 use redoubt_harness::json::write_json;
+pub use text::workload;
 
 const RESULTS: &str = "results.json";
 

@@ -5,9 +5,12 @@
 use std::collections::BTreeSet;
 
 use maud::{DOCTYPE, Html, html};
+use redoubt_harness::compare::results::WorkloadText;
 
 use super::figures::{Column, Line, Report, Spread, clipped, counted, number};
-use super::metrics::{COST, EXTENT, HEADLINE, HISTORY, JOBS, LATENCY, Metric, OUTAGE, PHASES, RECOVERY};
+use super::metrics::{
+    ALONE, COST, EXTENT, HEADLINE, HISTORY, JOBS, LATENCY, Metric, OUTAGE, PHASES, RECOVERY, WORKLOAD,
+};
 use super::{percentiles, timeline};
 
 /// The number of events per deployment that are shown without a click, and printed.
@@ -32,10 +35,11 @@ pub fn render(report: &Report<'_>) -> String {
                 header {
                     p.kicker { "Redoubt lab · scenario " b { (scenario.name) } }
                     h1 { (verdict(&report.verdict)) }
+                    @if !report.reasons.is_empty() { p { (verdict(&report.reasons.join(" "))) } }
                     @if let Some(warning) = &report.warning { aside.lab { (clipped(warning, 400)) } }
                     p.lead {
                         (clipped(&scenario.description, 400))
-                        " " b { (super::text::timeout(report).replace(" ms", "\u{a0}ms")) }
+                        " " b { (verdict(&super::text::timeout(report))) }
                         @if let Some(setting) = super::text::setting(report) { " " (setting) }
                     }
                 }
@@ -49,6 +53,7 @@ pub fn render(report: &Report<'_>) -> String {
                         (remarks("finding", "Findings", &report.findings))
                         (remarks("lab", "Failures of the lab, which say nothing about the systems", &report.lab_failures))
                     }
+                    @if let Some(recorded) = report.workload { (workload(series, recorded)) }
                     @if series.iter().any(|column| column.rounds > 0) { (measurements(series)) }
                     (provenance(report))
                 }
@@ -58,13 +63,26 @@ pub fn render(report: &Report<'_>) -> String {
     page.into_string()
 }
 
-/// The verdict, with what stands between backticks set as code.
+/// A sentence, with what stands between backticks set as code.
 fn verdict(sentence: &str) -> Html {
     html! {
         @for (index, part) in sentence.replace(" ms", "\u{a0}ms").split('`').enumerate() {
             @if index % 2 == 1 { code { (part) } } @else { (part) }
         }
     }
+}
+
+fn workload(series: &[Column<'_>], workload: &WorkloadText) -> Html {
+    let notes = super::text::workload_notes(workload);
+    let content = html! {
+        (table(series, WORKLOAD.iter().chain([&OUTAGE, &HEADLINE[0], &ALONE]), None))
+        p.note {
+            "Higher is better for the first two rows. The last three come from the lab's own checked requests, which ran "
+            "beside the workload. All servers shared one machine, so a cluster had no more cores than one master."
+        }
+        (remarks("finding", "In a cluster", &notes[1..]))
+    };
+    section("The workload", &clipped(&notes[0], 600), &content)
 }
 
 fn measurements(series: &[Column<'_>]) -> Html {
@@ -179,7 +197,7 @@ fn remarks(class: &str, title: &str, texts: &[String]) -> Html {
         @if !texts.is_empty() {
             aside.(class) {
                 b { (title) }
-                @for text in texts.iter().take(REMARKS) { p { (clipped(text, 200)) } }
+                @for text in texts.iter().take(REMARKS) { p { (clipped(text, 300)) } }
                 @if texts.len() > REMARKS { p { "More are in report.json." } }
             }
         }

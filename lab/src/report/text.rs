@@ -2,8 +2,11 @@
 
 use std::collections::BTreeSet;
 
+use redoubt_harness::compare::results::WorkloadText;
+use redoubt_workload::fitness;
+
 use super::figures::{Column, Report, clipped, number};
-use super::metrics::{COST, HEADLINE, JOBS, LATENCY, Metric, RECOVERY};
+use super::metrics::{ALONE, COST, HEADLINE, JOBS, LATENCY, Metric, OUTAGE, RECOVERY, WORKLOAD};
 use crate::bench::table::{Table, markdown_text};
 
 const WIDTH: usize = 80;
@@ -14,21 +17,40 @@ pub fn summary(report: &Report<'_>) -> String {
         wrapped(&format!("Scenario {}. {}", report.scenario.name, report.scenario.description)),
         wrapped(&report.verdict),
     ];
+    parts.extend((!report.reasons.is_empty()).then(|| wrapped(&report.reasons.join(" "))));
+    parts.extend(report.workload.map(workload));
     parts.extend(report.warning.as_deref().map(wrapped));
     let notes = [Some(format!("{} Medians, with ranges.", timeout(report))), setting(report)];
     parts.push(wrapped(&Vec::from_iter(notes.into_iter().flatten()).join(" ")));
     for columns in report.series.chunk_by(Column::is_beside) {
-        let corner = columns[0].side();
-        let mut table = table(&corner, columns.iter().map(|column| column.mode_name().into()));
+        let side_by_side = |corner: &str, metrics: &mut dyn Iterator<Item = &Metric>| {
+            let mut table = table(corner, columns.iter().map(|column| column.mode_name().into()));
+            for metric in metrics {
+                table.row(row(&title(metric), columns.iter().map(|column| cell(column, metric))));
+            }
+            table
+        };
         let jobs = if columns.iter().any(Column::has_queue) { &JOBS[..] } else { &[] };
-        for metric in HEADLINE.iter().chain(jobs).chain(&LATENCY).chain(&RECOVERY) {
-            table.row(row(&title(metric), columns.iter().map(|column| cell(column, metric))));
-        }
+        let mut metrics = HEADLINE.iter().chain(jobs).chain(&LATENCY).chain(&RECOVERY).chain([&ALONE]);
+        let mut table = side_by_side(&columns[0].side(), &mut metrics);
         table.row(row("Rounds", columns.iter().map(|column| column.rounds.to_string())));
         parts.push(table.to_string());
+        if report.workload.is_some() {
+            parts.push(side_by_side("the workload", &mut WORKLOAD.iter()).to_string());
+        }
     }
     parts.extend(remarks(report).map(|remark| wrapped(&remark)));
     parts.join("\n")
+}
+
+/// A workload for the terminal, with the answer whether a cluster can serve it.
+pub fn workload(workload: &WorkloadText) -> String {
+    workload_notes(workload).iter().map(|note| wrapped(note)).collect()
+}
+
+pub(super) fn workload_notes(workload: &WorkloadText) -> Vec<String> {
+    let head = format!("Workload {}. {}", workload.description, fitness::answer(&workload.findings));
+    [head].into_iter().chain(workload.findings.iter().map(|finding| finding.text.clone())).collect()
 }
 
 /// The Markdown report: the scenarios, a table for each headline figure, the cost, and how it was measured.
@@ -42,8 +64,11 @@ pub fn markdown(reports: &[Report<'_>]) -> String {
     let described = |report: &Report<'_>| {
         let [name, what] =
             [&report.scenario.name, &report.scenario.description].map(|text| markdown_text(text));
-        let notes = [report.verdict.clone(), timeout(report)]
+        let notes = [report.verdict.clone()]
             .into_iter()
+            .chain(report.reasons.clone())
+            .chain(report.workload.map(workload_notes).unwrap_or_default())
+            .chain([timeout(report)])
             .chain(setting(report))
             .chain(report.warning.clone());
         let notes = String::from_iter(notes.map(|note| format!("  - {}\n", markdown_text(&note))));
@@ -72,9 +97,17 @@ pub fn markdown(reports: &[Report<'_>]) -> String {
         };
         text += &format!("### {}\n\n{body}\n", title(metric));
     }
+    for report in reports.iter().filter(|report| report.workload.is_some()) {
+        let mut table = table(&format!("scenario {}", report.scenario.name), names.iter().cloned());
+        [OUTAGE, ALONE]
+            .iter()
+            .chain(&WORKLOAD)
+            .for_each(|metric| table.row(across(report, &title(metric), metric)));
+        text += &format!("### The workload\n\n{}\n", table.markdown());
+    }
     let costs =
         |report: &Report<'_>| report.series.iter().filter_map(|column| column.figure(&COST[0])).count();
-    // Prefer the default scenario for the cost table, since it has the plainest deployments.
+    // Prefer the scenario `kill` for the cost table, since it has the plainest deployments.
     if let Some(report) = reports.iter().max_by_key(|report| (costs(report), report.scenario.name == "kill"))
     {
         let mut table = table(&format!("scenario {}", report.scenario.name), names.iter().cloned());
@@ -107,7 +140,9 @@ pub fn markdown(reports: &[Report<'_>]) -> String {
 }
 
 pub(super) fn timeout(report: &Report<'_>) -> String {
-    format!("A master counts as down after {} ms.", number(report.scenario.down_after_ms as f64))
+    let departure =
+        report.scenario.departure.as_ref().map_or(String::new(), |sentence| format!(" {sentence}"));
+    format!("A master counts as down after {} ms.{departure}", number(report.scenario.down_after_ms as f64))
 }
 
 pub(super) fn setting(report: &Report<'_>) -> Option<String> {

@@ -1,5 +1,6 @@
 //! `move`: what it carries over, what it refuses, and how it goes on after faults.
 
+mod applications;
 mod data;
 mod ending;
 mod faults;
@@ -54,6 +55,10 @@ fn asking_command(from: &str, to: &Server, more: &str) -> tokio::process::Comman
     let mut command = program();
     command.args(["move", from, &to.addr().to_string(), "--timeout", "2m"]);
     command.args(more.split_whitespace());
+    // These tests are about the data. `applications.rs` has those of the check that this waives.
+    if from.contains(':') && !more.contains("--abandon") {
+        command.args(["--waive", "all", "--watch", "50ms"]);
+    }
     if more.contains("--cut-over") && !more.contains("--hold") {
         command.args(["--hold", "5m"]);
     }
@@ -118,11 +123,11 @@ impl Moving {
     }
 }
 
-fn peer(name: &str) -> PathBuf {
+pub fn peer(name: &str) -> PathBuf {
     peers::installed().into_iter().find(|peer| peer.name == name).expect(peers::HINT).program
 }
 
-async fn alone(scratch: &Scratch, name: &str, program: &Path, lines: &[&str]) -> Server {
+pub async fn alone(scratch: &Scratch, name: &str, program: &Path, lines: &[&str]) -> Server {
     let lines = [&["save \"\"", "repl-diskless-sync-delay 0"], lines].concat();
     ServerSpec::with_file(name, program, &lines).start(scratch).await.unwrap()
 }
@@ -141,7 +146,7 @@ async fn cluster(program: &Path, masters: usize, replicas: usize) -> Cluster {
 }
 
 /// Sends each of the commands, which `;` separates, to the one of `nodes` that takes it.
-async fn write(nodes: &[Server], lines: &str) {
+pub async fn write(nodes: &[Server], lines: &str) {
     'lines: for line in lines.split(';') {
         let mut errors = Vec::new();
         for node in nodes {
@@ -155,7 +160,7 @@ async fn write(nodes: &[Server], lines: &str) {
 }
 
 /// Sends commands, which `;` separates, over one connection.
-async fn send(node: &Server, lines: &str) {
+pub async fn send(node: &Server, lines: &str) {
     let mut pipeline = redis::pipe();
     for line in lines.split(';').filter(|line| !line.trim().is_empty()) {
         pipeline.add_command(client::cmd(&line.split_whitespace().collect::<Vec<_>>()));

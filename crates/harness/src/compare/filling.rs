@@ -63,7 +63,7 @@ impl Dataset {
         let (shortest, longest) = self.value_bytes.ends();
         let text =
             Vec::from_iter((&mut random).sample_iter(Alphanumeric).take(SPARE_TEXT + longest as usize));
-        let (mut sender, mut batch, mut count) = (Sender::connect(master)?, Vec::new(), 0);
+        let mut filler = Filler::connect(master)?;
         for key in (0..self.keys).map(|number| format!("data:{number}")) {
             if !slots.is_empty() && !slots.contains(&key_slot(key.as_bytes())) {
                 continue;
@@ -73,25 +73,55 @@ impl Dataset {
             match self.expire_ms.map(Span::ends) {
                 Some((least, most)) => {
                     let ms = random.random_range(least..=most).to_string();
-                    encode_command(&mut batch, &[b"SET", key.as_bytes(), value, b"PX", ms.as_bytes()]);
+                    filler.push(&[b"SET", key.as_bytes(), value, b"PX", ms.as_bytes()])?;
                 }
-                None => encode_command(&mut batch, &[b"SET", key.as_bytes(), value]),
-            }
-            count += 1;
-            if batch.len() >= BATCH_BYTES {
-                sender.send(&batch, std::mem::take(&mut count))?;
-                batch.clear();
+                None => filler.push(&[b"SET", key.as_bytes(), value])?,
             }
         }
-        sender.send(&batch, count)
+        filler.flush()
+    }
+}
+
+/// Sends commands to one master in batches. Any error reply fails it.
+pub(super) struct Filler {
+    sender: Sender,
+    batch: Vec<u8>,
+    count: u64,
+}
+
+impl Filler {
+    pub fn connect(master: SocketAddr) -> Result<Filler> {
+        Ok(Filler { sender: Sender::connect(master)?, batch: Vec::new(), count: 0 })
+    }
+
+    pub fn push(&mut self, command: &[impl AsRef<[u8]>]) -> Result<()> {
+        encode_command(&mut self.batch, command);
+        self.count += 1;
+        if self.batch.len() >= BATCH_BYTES { self.flush() } else { Ok(()) }
+    }
+
+    pub fn flush(&mut self) -> Result<()> {
+        self.sender.send(&std::mem::take(&mut self.batch), std::mem::take(&mut self.count))
     }
 }
 
 impl Stage {
     /// Writes a dataset, and waits until the deployment is at rest.
     pub(super) async fn fill(&mut self, dataset: Dataset) -> Result<()> {
+        self.fill_with(move |master, slots| dataset.write(master, slots)).await
+    }
+
+    /// Like `fill`, with a function that writes the keys of one master's slots. Each master gets a thread.
+    pub(super) async fn fill_with(
+        &mut self,
+        write: impl Fn(SocketAddr, &BTreeSet<u16>) -> Result<()> + Clone + Send + 'static,
+    ) -> Result<()> {
         let shards = self.master_addrs().into_iter().zip(self.slots().await);
-        try_join_all(shards.map(|(master, slots)| aside(move || dataset.write(master, &slots)))).await?;
+        let writers = shards.map(|(master, slots)| {
+            let write = write.clone();
+            aside(move || write(master, &slots))
+        });
+        try_join_all(writers).await?;
         self.rest().await
     }
 

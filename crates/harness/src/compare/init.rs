@@ -179,7 +179,10 @@ impl Installer<'_> {
         }
         if !scenario.init_words().any(|word| word.starts_with("--memory") || word == "--no-maxmemory") {
             let least_mb = HOST_MEMORY_MB.max(NODE_MEMORY_MB * node_ports.len() as u64);
-            line += &format!(" --memory {}mb", least_mb + 3 * (scenario.dataset.bytes() >> 20));
+            // One shard may hold all of a workload's data, so each node of a host needs room for that.
+            let recorded = self.order.workload.as_ref().map_or(0, |workload| workload.memory_bytes);
+            let bytes = scenario.dataset.bytes() + recorded * node_ports.len() as u64;
+            line += &format!(" --memory {}mb", least_mb + 3 * (bytes >> 20));
         }
         line.extend(scenario.standby.then(|| format!(" --serving-site {}", SITES[0])));
         let addresses = (0..self.hosts.count).map(|host| match scenario.zone_of(*mode, host) {

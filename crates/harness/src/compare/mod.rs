@@ -1,7 +1,8 @@
 //! Sentinel mode against Cluster mode, with an in-sync set and without, on the same faults and the same load.
 //!
 //! A `scenario` says what to do. The `runner` starts a process for each [`round`]. A round puts a `stage` on its `hosts`,
-//! with the lab's own files or those of `init`. It measures its `cost`, does the `faults` of a `schedule` under load, and reads the `events`. All ends in [`results`].
+//! with the lab's own files or those of `init`. It measures its `cost`, does the `faults` of a `schedule` under load, and reads the `events`.
+//! A recorded `workload` may run beside the load. All ends in [`results`].
 
 mod aim;
 mod busy;
@@ -34,8 +35,10 @@ mod system;
 #[cfg(test)]
 mod tests;
 mod virtual_address;
+pub mod workload;
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::SystemTime;
 
 use results::{Comparison, Mode, Round, ScenarioText, Series};
@@ -44,11 +47,12 @@ use runner::{Outcomes, Progress};
 use scenario::Scenario;
 pub use system::System;
 pub use system::machine;
+use workload::Workload;
 
 use crate::error::{LabError, Result};
 
-/// The default scenario.
-const DEFAULT: &str = include_str!("../../../../configs/lab/kill.yaml");
+/// The default scenario. Its fault is the same for both modes, which have three hosts each.
+const DEFAULT: &str = include_str!("default.yaml");
 
 /// Scenarios that were read and validated.
 #[derive(Debug)]
@@ -59,7 +63,7 @@ impl Scenarios {
     pub fn load(paths: &[PathBuf], only: Option<Mode>) -> Result<Scenarios> {
         let mut all = Vec::new();
         if paths.is_empty() {
-            all.push(Scenario::parse(DEFAULT).map_err(LabError::Other)?.with_text("kill", DEFAULT));
+            all.push(Scenario::parse(DEFAULT).map_err(LabError::Other)?.with_text("default", DEFAULT));
         }
         for path in paths {
             let is_yaml =
@@ -101,9 +105,14 @@ impl Scenarios {
     pub fn use_init(&mut self, options: &[String]) -> Result<()> {
         for (scenario, text) in &mut self.0 {
             scenario.use_init(options).map_err(|error| LabError::Other(format!("{}: {error}", text.name)))?;
-            text.directives = scenario.directives();
+            (text.directives, text.departure) = (scenario.directives(), scenario.departure());
         }
         Ok(())
+    }
+
+    /// Fails unless each scenario can replay the workload on this machine, in `jobs` rounds at a time.
+    pub fn check_room(&self, workload: &Workload, jobs: usize) -> Result<()> {
+        self.0.iter().try_for_each(|(scenario, _)| workload.check(scenario, jobs))
     }
 
     /// Replaces the values of `target-sync-replicas` that the scenarios list.
@@ -137,11 +146,12 @@ impl Scenarios {
     }
 
     /// Runs `rounds` rounds of each scenario on all systems, and gives `report` the results and their folder. `command`
-    /// repeats the run.
+    /// repeats the run, and each round replays `workload`.
     pub async fn compare(
         &self,
         runner: &Runner,
         rounds: usize,
+        workload: Option<Arc<Workload>>,
         command: &str,
         report: impl FnOnce(&[Comparison], &Path) -> Result<()>,
     ) -> Result<()> {
@@ -154,7 +164,10 @@ impl Scenarios {
                 orders.push(runner.series(&scenario.with_target(target), system, mode, rounds, &folder));
             }
         }
-        let mut run = Run { scenarios: self, runner, command, started_unix_s, progress: Progress::default() };
+        orders.iter_mut().flatten().for_each(|order| order.workload.clone_from(&workload));
+        let workload = workload.as_deref();
+        let mut run =
+            Run { scenarios: self, runner, workload, command, started_unix_s, progress: Progress::default() };
         runner.run_into("compare", &orders, &mut run.progress).await?;
         let all_measured = Outcomes::all_measured(&run.progress.outcomes);
         let comparisons = run.save()?;
@@ -178,6 +191,7 @@ impl Scenarios {
 struct Run<'a> {
     scenarios: &'a Scenarios,
     runner: &'a Runner,
+    workload: Option<&'a Workload>,
     command: &'a str,
     started_unix_s: u64,
     progress: Progress,
@@ -190,7 +204,7 @@ impl Run<'_> {
 
     /// Moves the outcomes into a `results.json` for each scenario that has outcomes, unless no round was measured.
     fn save(&mut self) -> Result<Vec<Comparison>> {
-        let Run { scenarios, runner, command, started_unix_s, .. } = *self;
+        let Run { scenarios, runner, workload, command, started_unix_s, .. } = *self;
         let (rounds, mut comparisons) = (self.rounds(), Vec::new());
         let mut outcomes = std::mem::take(&mut self.progress.outcomes).into_iter();
         if rounds == 0 {
@@ -221,6 +235,7 @@ impl Run<'_> {
                 command: command.into(),
                 machine: machine(),
                 scenario: text.clone(),
+                workload: workload.map(|workload| workload.text.clone()),
                 seed: runner.seed,
                 netns: runner.netns || scenario.needs_hosts(),
                 jobs: runner.jobs,

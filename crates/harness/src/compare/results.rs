@@ -3,11 +3,12 @@
 //! Times of a round are milliseconds since the start of its load. Nothing here is a median: rounds are listed one by
 //! one.
 
+use redoubt_workload::fitness::Finding;
 use serde::{Deserialize, Serialize};
 
 use crate::error::{LabError, Result};
 pub use crate::history::{Op, Outcome};
-pub use crate::traffic::JobCounts;
+pub use crate::traffic::{JobCounts, ReplayCounts};
 
 /// The results of one scenario on all systems and modes.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -22,6 +23,9 @@ pub struct Comparison {
     pub machine: Machine,
     /// The scenario that was run.
     pub scenario: ScenarioText,
+    /// The recording that was replayed beside the scenario's load.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub workload: Option<WorkloadText>,
     /// The seed of the first round; each further round takes the next number.
     pub seed: u64,
     /// Whether each host had a network namespace, or all shared the loopback.
@@ -60,8 +64,35 @@ pub struct ScenarioText {
     /// The directives that the scenario adds, one line for each kind of server that gets some.
     #[serde(default)]
     pub directives: Vec<String>,
+    /// A sentence on how the deployment differs from the default of `redoubtctl init`, beyond the directives.
+    #[serde(default)]
+    pub departure: Option<String>,
     /// The text of the scenario's file.
     pub yaml: String,
+}
+
+/// A recorded workload as the report describes it.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub struct WorkloadText {
+    /// The file's name, its source, and the rate and the number of keys of the replay.
+    pub description: String,
+    /// The requests that fall due in a second.
+    pub per_second: f64,
+    /// All that stands between the workload and a cluster.
+    pub findings: Vec<Finding>,
+}
+
+/// The figures of a recorded workload in one round.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
+pub struct Replayed {
+    /// The resident memory of all servers, once they have the data.
+    pub memory_bytes: u64,
+    /// The `used_memory_dataset` of the masters then, to compare with that of the source.
+    pub data_bytes: u64,
+    /// The requests served in a second before any fault, from clients that send as fast as they are answered.
+    pub peak_per_second: f64,
+    /// The requests at the recorded rate, during the faults.
+    pub counts: ReplayCounts,
 }
 
 /// Who replaces a master that fails.
@@ -131,6 +162,9 @@ pub struct Round {
     /// The counts of done, lost and repeated jobs, if the scenario has a queue and its lists could be read in the end.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub jobs: Option<JobCounts>,
+    /// The figures of the recorded workload, if one was replayed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replayed: Option<Replayed>,
     /// How many key ranges there are: 1 in Sentinel mode, the shards in a cluster.
     pub ranges: usize,
     /// Each period of 100 ms or more in which a key range acknowledged no write.

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
@@ -13,11 +14,12 @@ use super::events::{Logs, phases};
 use super::faults::{Done, Injector, Step};
 use super::passes::{Pass, Records};
 use super::redundancy::Redundancy;
-use super::results::{ClientFigures, Counts, Mode, Outage, Point, Round};
+use super::results::{ClientFigures, Counts, Mode, Outage, Point, Replayed, Round};
 use super::scenario::{Clients, Scenario, spelled};
 use super::schedule::Action;
 use super::stage::Stage;
 use super::virtual_address::Watch;
+use super::workload::{self, Workload};
 use super::{System, cost};
 use crate::binaries::find_in_path;
 use crate::error::{LabError, Result};
@@ -33,6 +35,7 @@ use crate::traffic::Traffic;
 /// The hidden subcommand that runs a round.
 pub const VERB: &str = "run-round";
 pub(super) const ORDER_FILE: &str = "order.json";
+pub(super) const WORKLOAD_FILE: &str = "workload.json";
 pub(super) const MEASURED_FILE: &str = "measured.json";
 const LONGEST_STATUS_PAUSE: Duration = Duration::from_secs(2);
 
@@ -47,6 +50,9 @@ pub struct Order {
     pub tls: bool,
     /// The round's folder, within the run's folder.
     pub folder: String,
+    /// The recording that is replayed beside the load. It is large, so it has a file of its own, which the round removes.
+    #[serde(skip)]
+    pub workload: Option<Arc<Workload>>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -62,7 +68,16 @@ impl Order {
     /// A round that this process runs itself, on the loopback.
     pub fn here(scenario: Scenario, system: System, mode: Mode) -> Order {
         let seed = rand::random::<u32>().into();
-        Order { scenario, system, mode, seed, netns: false, tls: false, folder: String::new() }
+        Order {
+            scenario,
+            system,
+            mode,
+            seed,
+            netns: false,
+            tls: false,
+            folder: String::new(),
+            workload: None,
+        }
     }
 
     pub fn has_hosts(&self) -> bool {
@@ -78,12 +93,20 @@ impl Order {
 /// Runs the round whose folder is the working directory.
 pub async fn run() -> Result<()> {
     let folder = std::env::current_dir().map_err(LabError::io("cannot find the round's folder"))?;
-    let order: Order = read_json(&folder.join(ORDER_FILE))?;
+    let (mut order, recording): (Order, _) =
+        (read_json(&folder.join(ORDER_FILE))?, folder.join(WORKLOAD_FILE));
+    if recording.exists() {
+        order.workload = Some(Arc::new(read_json(&recording)?));
+        std::fs::remove_file(&recording).map_err(LabError::file("remove", &recording))?;
+    }
     if order.tls {
         Tls::issue(&folder)?.require();
     }
-    let measured = measure(&order, &folder).await?;
-    write_compact(&folder.join(MEASURED_FILE), &measured)
+    let measured = measure(&order, &folder).await;
+    if order.workload.is_some() {
+        workload::remove_data(&folder)?;
+    }
+    write_compact(&folder.join(MEASURED_FILE), &measured?)
 }
 
 async fn measure(order: &Order, folder: &Path) -> Result<Measured> {
@@ -95,9 +118,19 @@ async fn measure(order: &Order, folder: &Path) -> Result<Measured> {
         println!("measuring the cost at idle");
         cost = Some(cost::measure(&stage, Duration::from_millis(scenario.idle_ms)).await?);
     }
+    let replay = match &order.workload {
+        Some(workload) => Some(workload.prepare(order, &mut stage).await?),
+        None => None,
+    };
     println!("load");
     let traffic = stage.start_load(order)?;
-    let (mut measured, history) = conduct(order, &mut stage, &traffic, &|step| println!("{step}")).await?;
+    let replaying = async {
+        let Some((replay, before)) = &replay else { return Ok(None) };
+        Ok(Some(Replayed { counts: replay.beside(&traffic).await?, ..*before }))
+    };
+    let ((mut measured, history), replayed) =
+        tokio::try_join!(conduct(order, &mut stage, &traffic, &|step| println!("{step}")), replaying)?;
+    measured.round.replayed = replayed;
     history.keep_in(&Scratch::at(folder))?;
     measured.round.cost = cost;
     Ok(measured)

@@ -8,12 +8,12 @@ use std::time::Duration;
 
 use super::System;
 use super::results::{Mode, Round, late_warning};
-use super::round::{MEASURED_FILE, Measured, ORDER_FILE, Order, VERB};
+use super::round::{MEASURED_FILE, Measured, ORDER_FILE, Order, VERB, WORKLOAD_FILE};
 use super::scenario::{Mover, Scenario};
 use super::schedule::Action;
 use crate::binaries::{ctl_built, find_in_path, vip_hook_built};
 use crate::error::{LabError, Result};
-use crate::json::{read_json, write_json};
+use crate::json::{read_json, write_compact, write_json};
 use crate::netns;
 use crate::process::{Process, describe};
 use crate::server::Location;
@@ -87,6 +87,7 @@ impl Runner {
             netns: self.netns,
             tls: self.tls,
             folder: format!("{folder}/{}", index + 1),
+            workload: None,
         }))
     }
 
@@ -293,6 +294,9 @@ fn start(order: &Order, run: &Path, isolated: &Location) -> Result<Process> {
     let folder = run.join(&order.folder);
     std::fs::create_dir_all(&folder).map_err(LabError::file("create", &folder))?;
     write_json(&folder.join(ORDER_FILE), order)?;
+    if let Some(workload) = &order.workload {
+        write_compact(&folder.join(WORKLOAD_FILE), &**workload)?;
+    }
     let lab = std::env::current_exe().map_err(LabError::io("cannot find the lab's own executable"))?;
     let place = if order.has_hosts() { isolated } else { &Location::default() };
     place.spawn(&lab, &[VERB.into()], None, &folder, &folder.join(LOG_FILE))

@@ -322,9 +322,26 @@ impl Scenario {
             },
             down_after_ms: self.down_after_ms,
             directives: self.directives(),
+            departure: self.departure(),
             yaml: yaml.into(),
         };
         (self, text)
+    }
+
+    /// A sentence on how the deployment differs from the default of `redoubtctl init`, beyond the directives.
+    pub fn departure(&self) -> Option<String> {
+        if !self.init {
+            return Some(
+                "This is not Redoubt's default deployment: the lab wrote these servers' files. With --init it runs those \
+                 of `redoubtctl init`."
+                    .into(),
+            );
+        }
+        (self.down_after_ms != INIT_DOWN_AFTER_MS).then(|| {
+            format!(
+                "The default of `redoubtctl init` is {INIT_DOWN_AFTER_MS} ms, so your outages may differ."
+            )
+        })
     }
 
     /// A description of the directives that the scenario adds in its modes.

@@ -8,10 +8,12 @@ use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::Output;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use redoubt_net::open_files;
+use redoubt_workload::stand_in::StandIn;
 
 use super::System;
 use super::hosts::{DISK, Hosts};
@@ -30,7 +32,7 @@ use crate::fault::ShortTimeouts;
 use crate::process::Process;
 use crate::scratch::Scratch;
 use crate::server::{Server, ServerSpec, word};
-use crate::traffic::{Group, Kind, Queue, Traffic};
+use crate::traffic::{Group, Kind, Queue, Replay, Traffic};
 use crate::vip::site::{NODE_PORT, SENTINEL_PORT};
 use crate::wait;
 
@@ -205,6 +207,13 @@ impl Stage {
     pub fn start_queue(&self, order: &Order, traffic: &Traffic) -> Option<Queue> {
         let group = self.group(&order.scenario.clients(order.mode)[0]);
         Some(Queue::start(traffic, &group, &self.guides(), order.scenario.queue?))
+    }
+
+    /// The clients of a replay. They are like the first group that writes and is not cut off.
+    pub(super) fn replay(&self, order: &Order, stand_in: Arc<StandIn>) -> Result<Replay> {
+        let groups = order.scenario.clients(order.mode);
+        let clients = groups.iter().find(|clients| !clients.cut_off && clients.kind != Kind::Reader);
+        Replay::new(stand_in, &self.group(clients.unwrap_or(&groups[0])), &self.guides(), order.seed)
     }
 
     fn group(&self, clients: &Clients) -> Group<'_> {

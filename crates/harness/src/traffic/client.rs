@@ -22,6 +22,9 @@ use crate::logins::{Login, User};
 const REDIRECTIONS: u32 = 16;
 const RECONNECT_PAUSE: Duration = Duration::from_millis(10);
 
+/// The code of the error for keys in several slots.
+pub(super) const CROSS_SLOT: &str = "CROSSSLOT";
+
 type Reply = Result<Value, (Outcome, RedisError)>;
 
 #[derive(Debug)]
@@ -59,15 +62,24 @@ impl Client {
     }
 
     pub async fn send(&self, slot: u16, command: &Cmd) -> Answer {
+        self.send_all(slot, std::slice::from_ref(command)).await
+    }
+
+    /// Sends commands together, as those of a transaction. The answer is the first error, or else the last reply.
+    pub async fn send_all(&self, slot: u16, commands: &[Cmd]) -> Answer {
         let directory = &self.directory;
         let (mut node, mut asking, mut hops) = (directory.node(slot), false, 0);
         let result = loop {
-            let (reached, reply) = self.links.send(node, command, asking).await;
+            let (reached, reply) = self.links.send(node, commands, asking).await;
             node = reached;
             let (outcome, error) = match reply {
                 Ok(value) => break Ok(text_of(value)),
                 Err(failure) => failure,
             };
+            // A node redirects each queued command of a transaction by its own keys.
+            if error.redirect_node().is_some_and(|(_, other)| other != slot) {
+                break Err((outcome, CROSS_SLOT.into()));
+            }
             match error.redirect_node().and_then(|(to, _)| to.parse().ok()) {
                 Some(to) if directory.kind == Kind::Cluster && hops < REDIRECTIONS => {
                     (node, asking, hops) = (to, error.code() == Some("ASK"), hops + 1)
@@ -75,7 +87,9 @@ impl Client {
                 _ => {
                     // Keep asking for the current masters for two timeouts: requests to a hung node fail in bursts, one
                     // timeout apart.
-                    directory.doubt(2 * self.links.limit);
+                    if !error.code().is_some_and(is_about_request) {
+                        directory.doubt(2 * self.links.limit);
+                    }
                     break Err((outcome, error.code().map_or_else(|| error.to_string(), String::from)));
                 }
             }
@@ -114,7 +128,7 @@ impl Links {
 
     /// Sends a command to a server and returns its answer, if there is one.
     pub async fn ask<T: FromRedisValue>(&self, server: SocketAddr, words: &[&str]) -> Option<T> {
-        T::from_redis_value(self.send(server, &client::cmd(words), false).await.1.ok()?).ok()
+        T::from_redis_value(self.send(server, &[client::cmd(words)], false).await.1.ok()?).ok()
     }
 
     async fn connect(&self, mut node: SocketAddr) -> RedisResult<(MultiplexedConnection, SocketAddr)> {
@@ -135,24 +149,17 @@ impl Links {
         Ok((connection, node))
     }
 
-    async fn send(&self, node: SocketAddr, command: &Cmd, asking: bool) -> (SocketAddr, Reply) {
+    async fn send(&self, node: SocketAddr, commands: &[Cmd], asking: bool) -> (SocketAddr, Reply) {
         let link = self.link(node);
         let (mut connection, reached) = match link.connection.get_or_init(|| self.connect(node)).await.clone()
         {
             Ok(connected) => connected,
             Err(error) => return (node, Err((Outcome::Failed, error))),
         };
-        let reply = if asking {
-            let mut both = redis::pipe();
-            both.cmd("ASKING").add_command(command.clone());
-            connection
-                .req_packed_commands(&both, 0, 2)
-                .await
-                .map(|mut replies| replies.pop().unwrap_or(Value::Nil))
-        } else if self.kind == Kind::Reader {
-            read_from_master(&mut connection, command).await
-        } else {
-            connection.req_packed_command(command).await
+        let reply = match commands {
+            [read] if self.kind == Kind::Reader => read_from_master(&mut connection, read).await,
+            [command] if !asking => connection.req_packed_command(command).await,
+            _ => send_together(&mut connection, commands, asking).await,
         };
         let reply = reply.and_then(Value::extract_error).map_err(|error| {
             if error.kind() == ErrorKind::Client && self.kind == Kind::Reader {
@@ -178,6 +185,29 @@ impl Links {
         }
         link.clone()
     }
+}
+
+/// Whether an error's code blames the request or its data, and not the state of the deployment.
+pub(super) fn is_about_request(code: &str) -> bool {
+    [CROSS_SLOT, "ERR", "WRONGTYPE", "NOGROUP", "BUSYGROUP", "INVALIDOBJ"].contains(&code)
+}
+
+/// Sends commands in one piece, and returns the first error, or else the last reply.
+async fn send_together(
+    connection: &mut MultiplexedConnection,
+    commands: &[Cmd],
+    asking: bool,
+) -> RedisResult<Value> {
+    let mut all = redis::pipe();
+    if asking {
+        all.cmd("ASKING");
+    }
+    commands.iter().for_each(|command| _ = all.add_command(command.clone()));
+    let mut last = Value::Nil;
+    for reply in connection.req_packed_commands(&all, 0, all.len()).await? {
+        last = reply.extract_error()?;
+    }
+    Ok(last)
 }
 
 /// A string or a number as it is, the elements of an array with blanks between them, and nothing for any other reply.

@@ -10,6 +10,7 @@ mod client;
 mod directory;
 mod profile;
 mod queue;
+mod replay;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -25,6 +26,7 @@ use profile::Draw;
 pub use profile::{Distribution, Kind, Pace, Profile, VALUE_BYTES};
 pub use queue::{JobCounts, Queue, Workers};
 use redoubt_wire::slots::{SLOT_COUNT, key_slot};
+pub use replay::{Replay, ReplayCounts};
 use tokio::runtime::{Builder, Handle, Runtime};
 
 use crate::client::LONG_TIMEOUT;

@@ -23,7 +23,7 @@ use super::position::own_key;
 use super::rules::{Action, Rules};
 use super::snapshot::Snapshot;
 use super::source::Lane;
-use super::{Move, is_final, merge, sweep};
+use super::{Move, is_final, merge, refusal, sweep};
 
 /// The commands with several keys that cannot be split, as INFO names them.
 const UNSPLITTABLE: &str = "bitop blmove blmovem brpoplpush bzmove copy geosearchstore lmove lmovem pfmerge rename \
@@ -39,7 +39,7 @@ pub const FEWER_DATABASES: &str = "choose databases with --db and --into-db";
 pub const UNPROVEN: &str = "The source does not show `notify-keyspace-events`. Without `EA` in it, the writes \
                             since its keys were read are missed.";
 
-/// Fails if a master of the target may drop keys by itself, or is no master.
+/// Fails if a master of the target may drop keys by itself, is no master, or was the source of a cut-over.
 pub fn demand_faithful(target: &Target<'_>) -> Result {
     for link in &target.links {
         let (info, node) = (link.info("INFO")?, &link.address);
@@ -48,6 +48,12 @@ pub fn demand_faithful(target: &Target<'_>) -> Result {
             return Err(Error::refused(format!(
                 "Node {node} may evict keys ({policy}), and later writes to them would then go wrong. Run `redoubtctl \
                  config set maxmemory-policy noeviction` for the time of the move."
+            )));
+        }
+        if info.min_slaves_good_slaves.is_some() && refusal::is_refusing(link) {
+            return Err(Error::refused(format!(
+                "Node {node} refuses all writes, since a cut-over has moved its data away. To move data back, send \
+                 `CONFIG SET min-replicas-to-write 0` to the target's nodes, and delete their old keys."
             )));
         }
         if info.role == Some(Role::Replica) {
@@ -215,8 +221,9 @@ fn demand_commands(link: &Link, snapshots: &[Arc<Snapshot>]) -> Result {
     Err(Error::refused(format!("Node {node} {why}. Upgrade it, or leave such keys out with --except.")))
 }
 
-/// Lists the commands that the source's nodes have run since their start, and that a node of the target lacks.
-pub fn warn_of_missing_commands(job: &Move<'_>, from: &Side, source: &[Shard]) -> Result {
+/// Lists the commands that the source's nodes have run since their start, and that a node of the target lacks. Returns
+/// their names.
+pub fn warn_of_missing_commands(job: &Move<'_>, from: &Side, source: &[Shard]) -> Result<Vec<String>> {
     let catalogs = target_nodes(job)?.iter().map(Shard::catalog).collect::<Result<Vec<_>>>()?;
     let lacks =
         |name: &str| catalogs.iter().any(|offered| !offered.is_empty() && !offered.contains_key(name));
@@ -245,8 +252,8 @@ pub fn warn_of_missing_commands(job: &Move<'_>, from: &Side, source: &[Shard]) -
             joined(missing.iter().map(|(name, calls)| format!("{name} ({calls})")), ", ")
         ));
     }
-    job.ctl.out.record("missing_commands", missing);
-    Ok(())
+    job.ctl.out.record("missing_commands", &missing);
+    Ok(missing.into_keys().collect())
 }
 
 /// The source's masters, and those of its replicas that answer. Warns that the others are not checked.

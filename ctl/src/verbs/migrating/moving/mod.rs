@@ -9,9 +9,10 @@
 //! missed, and this program has no state. It works in *passes*. A pass reads the marks, copies the slots that the source
 //! cannot continue (`source.rs`), and then follows (`follow.rs`, `apply.rs`). Whatever goes wrong on either side ends the pass, and
 //! the next one begins exactly as a new run would. `expiry.rs` keeps keys from expiring ahead of the stream, and
-//! `cut_over.rs` ends the move.
+//! `cut_over.rs` ends the move, unless `applications.rs` finds that they would fail on the target.
 
 mod about;
+mod applications;
 mod apply;
 mod check;
 mod cut_over;
@@ -36,6 +37,7 @@ mod writer;
 use std::fmt::Display;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use clap::Args;
 use passes::Passes;
@@ -56,6 +58,7 @@ use crate::ctl::Ctl;
 use crate::transfer::filter::Filter;
 use crate::transfer::origin::Origin;
 use crate::transfer::sides;
+use crate::verbs::migrating::record::watch;
 
 #[derive(Debug, Args)]
 #[command(after_help = sides::HELP)]
@@ -76,6 +79,12 @@ pub struct Arguments {
     /// Let the source take writes again after the hold, since applications go on using keys that stay there
     #[arg(long, requires = "cut_over")]
     keep_source_writable: bool,
+    /// Cut over although these commands, databases or users may fail on the target: the names that the check prints, or `all`
+    #[arg(long, value_name = "NAME,…", value_delimiter = ',', conflicts_with = "abandon")]
+    waive: Vec<String>,
+    /// How long to watch the source's requests before a move into a cluster
+    #[arg(long, value_name = "TIME", default_value = "3s", value_parser = watch::time, conflicts_with = "abandon")]
+    watch: Duration,
     /// End the move without a cut-over. The target keeps the keys that it has
     #[arg(long, conflicts_with_all = [
         "cut_over", "merge", "scan", "into_db", "allow_shrink", "skip_memory_check", "patterns", "exceptions", "databases"
@@ -116,9 +125,10 @@ pub struct Move<'a> {
 
 pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
     let is_file = !args.from.starts_with('@') && Path::new(&args.from).exists();
-    if is_file && (args.cut_over || args.scan || args.allow_shrink) {
+    if is_file && (args.cut_over || args.scan || args.allow_shrink || !args.waive.is_empty()) {
         return Err(
-            "--cut-over, --scan and --allow-shrink do not apply to a file. Its move ends by itself.".into()
+            "--cut-over, --scan, --allow-shrink and --waive do not apply to a file. Its move ends by itself."
+                .into(),
         );
     }
     if !is_file && !args.from.starts_with('@') && !args.from.contains(':') {

@@ -18,7 +18,7 @@ use super::position::{Mark, SLOTS};
 use super::snapshot::Snapshot;
 use super::source::Source;
 use super::writer::{Writer, has_marks};
-use super::{Move, Patience, check, cut_over, is_final, layout, merge, refusal, sweep};
+use super::{Move, Patience, applications, check, cut_over, is_final, layout, merge, refusal, sweep};
 use crate::table::size;
 use crate::transfer::origin::warn_of_clocks;
 
@@ -128,7 +128,7 @@ impl<'a> Passes<'a> {
         for missing in shards.iter().filter_map(|shard| shard.hidden_libraries().transpose()) {
             job.say(format_args!("[WARNING] {}", missing?));
         }
-        check::warn_of_missing_commands(job, &source.side, &shards)?;
+        applications::check(job, &source.side, &shards, !About::read(target)?.exists())?;
         check::warn_of_scripts_left_behind(job, &shards);
         check::warn_of_unseen_marks(job, &shards);
         let stays_writable = refusal::stays_writable(job, &shards)?;

@@ -119,6 +119,11 @@ impl Former {
     }
 }
 
+/// Whether a cut-over has left this node refusing writes, as far as it shows its settings.
+pub fn is_refusing(link: &Link) -> bool {
+    Former::read(link).is_ok_and(|present| present.replicas == UNREACHABLE)
+}
+
 fn is_redoubt(link: &Link) -> Result<bool> {
     Ok(!link.info("INFO server")?.redoubt_version.is_empty())
 }
