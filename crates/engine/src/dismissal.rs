@@ -144,9 +144,12 @@ impl Engine {
         self.has_handed_over() || (!self.is_master() && self.running.now_ms < self.clients.dismisses_until_ms)
     }
 
-    /// The error for a command that a node no longer runs, since it has handed over or is about to exit.
+    /// The error for a command that a node no longer runs, since it is stalled, has handed over or is about to exit.
     #[cold]
     pub(super) fn refusal(&self) -> CommandError {
+        if let Some(error) = self.replication.feed.insync.may_serve().err().map(refused).filter(is_of_stall) {
+            return error;
+        }
         match (&self.cluster, self.sends_clients_away()) {
             (Some(_), _) => CommandError::new(STOPPING_IN_CLUSTER),
             (None, false) => CommandError::new(STOPPING),
@@ -164,7 +167,13 @@ impl Engine {
     /// Closes the connection of a refused client that should look up the master again. Returns the error that the
     /// client gets, if any.
     pub(super) fn send_away(&self, session: &mut Session, error: CommandError) -> Option<CommandError> {
-        session.close_asap |= is_of_stall(&error) && !session.would_split_transaction();
+        if is_of_stall(&error) {
+            match session.would_split_transaction() {
+                // The client may never send a command outside of a transaction, and may never end its WATCH.
+                true => session.dismissal = Some(Dismissal::Refused),
+                false => session.close_asap = true,
+            }
+        }
         // redis-py's client for clusters repeats a command after MASTERDOWN by itself.
         let lacks_set = [Refusal::Waiting, Refusal::Stalled].map(refused).contains(&error);
         if lacks_set && session.quits_on_errors() && !session.is_amid_writes() {
@@ -207,7 +216,7 @@ impl Session {
         self.uses_library("ioredis") || self.uses_library("Lettuce")
     }
 
-    fn would_split_transaction(&self) -> bool {
+    pub(super) fn would_split_transaction(&self) -> bool {
         (self.tx.open || !self.tx.watched.is_empty()) && self.reconnects_unnoticed()
     }
 }

@@ -29,11 +29,11 @@ impl Engine {
         for session in self.clients.sessions.iter() {
             let listens = session.in_pubsub() || session.tracking.is_some();
             if listens && session.class == Class::Normal && !session.channels.contains(HELLO_CHANNEL) {
-                listeners.push(session.id);
+                listeners.push((session.id, session.would_split_transaction()));
             }
         }
-        for client in listeners {
-            self.kill(client);
+        for (client, is_in_transaction) in listeners {
+            if is_in_transaction { self.dismiss(client) } else { self.kill(client) }
         }
     }
 
@@ -62,4 +62,70 @@ pub(super) fn is_of_stall(error: &CommandError) -> bool {
 
 fn subscribes(command: &Command) -> bool {
     matches!(command.spec.name, "subscribe" | "psubscribe" | "ssubscribe")
+}
+
+#[cfg(test)]
+mod tests {
+    use redoubt_insync::Facts;
+
+    use crate::dismissal::Dismissal;
+    use crate::testing::Harness;
+
+    /// A master with a replica in its set, whose client uses `library` and has sent `lines` before that replica fell silent.
+    fn stalled_after(library: &str, lines: &[&str]) -> Harness {
+        let mut h = Harness::new();
+        let copy = h.engine.replication.feed.insync.copy();
+        let set = format!("{copy},{}", "f".repeat(copy.to_string().len()));
+        for step in [format!("ask {set}"), format!("tell {set} 1,0,0 1000 0")] {
+            assert_eq!(h.run(&format!("REPLICAOF INSYNC '1 {copy} {step}'")), "+OK\r\n");
+        }
+        h.run(&format!("CLIENT SETINFO LIB-NAME {library}"));
+        lines.iter().for_each(|line| assert!(!h.run(line).starts_with('-'), "{line}"));
+        for now in (0..5000).step_by(100) {
+            h.engine.replication.feed.insync.update(now, &Facts { end: now + 1, paused: false, links: &[] });
+        }
+        assert!(h.engine.stall().is_some());
+        h.engine.end_waits_without_set();
+        h
+    }
+
+    #[test]
+    fn only_the_sentinels_channels_stay_open() {
+        let mut h = stalled_after("other", &[]);
+        assert_eq!(h.run("PUBLISH __sentinel__:hello text"), ":0\r\n");
+        assert!(h.run("PUBLISH news text").starts_with("-MASTERDOWN"));
+        for (channel, stays) in [("__sentinel__:hello", true), ("news", false)] {
+            let h = stalled_after("other", &[&format!("SUBSCRIBE {channel}")]);
+            assert_eq!(h.engine.clients.sessions.get(h.client).is_some(), stays, "{channel}");
+        }
+    }
+
+    #[test]
+    fn a_client_that_sends_only_transactions_is_sent_away_after_the_first() {
+        for library in ["ioredis", "Lettuce"] {
+            let mut h = stalled_after(library, &[]);
+            h.run("MULTI");
+            for line in ["DECR from", "INCR to"] {
+                assert!(h.run(line).starts_with("-MASTERDOWN"), "{library}: {line}");
+                assert_eq!(h.session().dismissal(), Some(Dismissal::InTransaction));
+                assert!(!h.session().close_asap);
+            }
+            assert!(h.run("EXEC").starts_with("-EXECABORT"));
+            assert_eq!(h.session().dismissal(), Some(Dismissal::Refused));
+        }
+    }
+
+    #[test]
+    fn a_watch_that_is_never_ended_does_not_keep_its_client() {
+        let mut h = stalled_after("ioredis", &["WATCH k"]);
+        assert!(h.run("GET k").starts_with("-MASTERDOWN"));
+        assert_eq!(h.session().dismissal(), Some(Dismissal::InTransaction));
+    }
+
+    #[test]
+    fn a_client_with_a_cache_gets_time_to_end_its_transaction() {
+        let mut h = stalled_after("Lettuce", &["HELLO 3", "CLIENT TRACKING ON", "MULTI", "DECR from"]);
+        assert_eq!(h.session().dismissal(), Some(Dismissal::InTransaction));
+        assert!(h.run("EXEC").starts_with("-EXECABORT"));
+    }
 }
