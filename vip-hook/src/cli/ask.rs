@@ -120,9 +120,9 @@ impl Told {
 
 /// Asks a Sentinel about a master.
 pub(super) fn told(peer: &mut Peer, name: &str) -> Result<Told, String> {
-    let address = answers::address(&peer.ask(&["SENTINEL", "GET-MASTER-ADDR-BY-NAME", name])?)?;
+    let address = answers::address(&peer.ask(&["SENTINEL", "GET-MASTER-ADDR-BY-NAME", name])?);
     let reply = peer.ask(&["SENTINEL", "MASTER", name])?;
-    answers::epoch(&reply)?;
+    let (address, _) = answers::named(address, &reply)?;
     Ok(Told { address, master: fields(&reply) })
 }
 

@@ -80,11 +80,24 @@ fn vouch_answer(reply: &Value) -> Option<Answer> {
     }
 }
 
+/// The reason why a Sentinel gives no address for a master that it knows. Only SENTINEL MASTER tells whether it does.
+pub(crate) const WITHHELD: &str =
+    "it names no master, since it reaches no majority of the Sentinels and its master does not serve";
+
+/// The address and the epoch that a Sentinel names, from the parsed `address` and its reply to SENTINEL MASTER.
+pub(crate) fn named(
+    address: Result<SocketAddr, String>,
+    master: &Value,
+) -> Result<(SocketAddr, u64), String> {
+    let epoch = epoch(master)?;
+    Ok((address?, epoch))
+}
+
 /// Parses the reply to SENTINEL GET-MASTER-ADDR-BY-NAME.
 pub(crate) fn address(reply: &Value) -> Result<SocketAddr, String> {
     match reply {
         Value::Error(text) => return Err(printable(text)),
-        Value::Null | Value::NullArray => return Err("No such master with that name".into()),
+        Value::Null | Value::NullArray => return Err(WITHHELD.into()),
         _ => {}
     }
     let form = || "its reply to GET-MASTER-ADDR-BY-NAME has another form".to_owned();
@@ -113,7 +126,7 @@ pub(crate) fn field<'a>(reply: &'a Value, name: &str) -> Result<&'a Value, Strin
 }
 
 /// The configuration epoch in the reply to SENTINEL MASTER.
-pub(crate) fn epoch(reply: &Value) -> Result<u64, String> {
+fn epoch(reply: &Value) -> Result<u64, String> {
     let value = field(reply, "config-epoch")?.as_integer();
     value.and_then(|epoch| u64::try_from(epoch).ok()).ok_or_else(|| "its config-epoch is no number".into())
 }
@@ -211,7 +224,6 @@ mod tests {
             address(&value("*2\r\n$9\r\n127.0.0.1\r\n$4\r\n6379\r\n")),
             Ok("127.0.0.1:6379".parse().unwrap())
         );
-        assert!(address(&value("*-1\r\n")).unwrap_err().contains("No such master"));
         assert!(
             address(&value("*2\r\n$6\r\ndb.lan\r\n$4\r\n6379\r\n"))
                 .unwrap_err()
@@ -224,6 +236,13 @@ mod tests {
         );
         assert!(epoch(&value("*2\r\n$4\r\nname\r\n$1\r\nm\r\n")).is_err());
         assert!(epoch(&value("-ERR No such master with that name\r\n")).unwrap_err().contains("No such"));
+    }
+
+    #[test]
+    fn a_withheld_master_is_told_from_an_unknown_one() {
+        let why = |master| named(address(&value("*-1\r\n")), &value(master)).unwrap_err();
+        assert!(why("-ERR No such master with that name\r\n").contains("No such master"));
+        assert_eq!(why("*2\r\n$12\r\nconfig-epoch\r\n$2\r\n12\r\n"), WITHHELD);
     }
 
     #[test]

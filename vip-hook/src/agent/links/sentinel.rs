@@ -388,8 +388,7 @@ impl Task {
             },
             Asked::Address => self.note_address(answers::address(reply)),
             Asked::Epoch(question, address) => {
-                let named = address.and_then(|address| Ok((address, answers::epoch(reply)?)));
-                let answer = match named {
+                let answer = match answers::named(address, reply) {
                     Ok((address, epoch)) => Answer::Names { address, epoch },
                     Err(why) => Answer::Nothing(why),
                 };
