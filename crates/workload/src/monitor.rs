@@ -103,6 +103,8 @@ impl Window {
                     observer.add(&transaction);
                 }
             }
+            // Within a transaction, UNWATCH is one of its commands.
+            "unwatch" if self.clients.get(client).is_some_and(|seen| seen.is_transaction) => {}
             "discard" | "unwatch" | "reset" => _ = self.clients.remove(client),
             _ if !counts => {}
             _ => match self.clients.get_mut(client) {

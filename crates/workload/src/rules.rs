@@ -97,7 +97,8 @@ pub(crate) fn refusals<'a>(request: &'a Seen, counts: &dyn Fn(u32, &[u8]) -> boo
         if let Some(cause) = own_cause(call) {
             refuse(cause, call.name(), key.clone());
         }
-        if call.db != 0 && !key.is_empty() {
+        // A client that only publishes has sent SELECT too.
+        if call.db != 0 && (!key.is_empty() || (call.positions.is_empty() && counts(call.db, b""))) {
             refuse(Cause::Database, format!("db{}", call.db), key);
         }
     }

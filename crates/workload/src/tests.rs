@@ -65,6 +65,8 @@ fn each_reason_of_a_cluster_is_found_and_none_is_made_up() {
         ("MULTI; EVAL x 0; @0,lua GET b; EXEC", &[(UndeclaredKeys, "EVAL")]),
         ("SORT a BY w_*", &[(Pattern, "SORT")]),
         ("@2,other GET a", &[(Database, "db2")]),
+        ("@1,other PUBLISH a b", &[(Database, "db1")]),
+        ("MULTI; SET a 1; UNWATCH; SET b 1; EXEC", &[(CrossesSlots, "MULTI")]),
         ("MOVE a 1; COPY a {a}2 DB 3", &[(Database, "COPY"), (Database, "MOVE")]),
         ("JSON.GET a; s3cret a", &[(UnknownCommand, "JSON.GET")]),
     ] {
