@@ -124,6 +124,12 @@ impl Window {
     }
 }
 
+/// The server's Unix time in seconds at the start of a line, which need not be complete.
+pub fn time_of(line: &[u8]) -> Option<f64> {
+    let end = line.iter().position(|byte| *byte == b' ')?;
+    str::from_utf8(&line[..end]).ok()?.parse().ok()
+}
+
 /// The database, the client and the arguments of a line.
 fn parse(line: &[u8]) -> Option<(u32, &[u8], Words)> {
     let start = line.iter().position(|byte| *byte == b'[')?;

@@ -2,8 +2,10 @@
 
 mod libraries;
 
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
+use std::time::Duration;
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -11,6 +13,8 @@ use redoubt_harness::cluster::{Cluster, LIMIT, Shape};
 use redoubt_harness::server::Server;
 use redoubt_harness::wait;
 use serde_json::{Value, json};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
 use tokio::process::Child;
 
 use crate::moving::{alone, peer, send, write};
@@ -35,9 +39,13 @@ pub async fn until_watched(servers: &[Server]) {
 
 impl Recorder {
     async fn start(masters: &[Server]) -> Recorder {
+        Recorder::through(masters[0].addr(), masters).await
+    }
+
+    async fn through(address: SocketAddr, masters: &[Server]) -> Recorder {
         let file = masters[0].dir().join(format!("{}.workload", rand::random::<u32>()));
         let mut command = program();
-        command.args(["record", &masters[0].addr().to_string(), "--for", "1h"]).arg(&file);
+        command.args(["record", &address.to_string(), "--for", "1h"]).arg(&file);
         let child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
         until_watched(masters).await;
         Recorder { child, file }
@@ -112,6 +120,78 @@ async fn a_busy_server_shows_only_its_budget_and_a_command_between_the_samples_i
     assert!(recording["commands"]["INCR"].as_u64() < Some(10_000), "{file}");
     assert!((20.0..50.0).contains(&recording["watched_percent"].as_f64().unwrap()), "{file}");
     assert!(said.contains("but SUNION could not be checked") && !said.contains("[OK]"), "{said}");
+}
+
+/// An address through which a server's replies arrive at 50 kB a second at most.
+async fn slow_line(server: SocketAddr) -> SocketAddr {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap();
+    tokio::spawn(async move {
+        while let Ok((mut near, _)) = listener.accept().await {
+            tokio::spawn(async move {
+                let mut far = TcpStream::connect(server).await.unwrap();
+                let ((mut requests, mut to_client), (mut replies, mut to_server)) =
+                    (near.split(), far.split());
+                let slowly = async {
+                    let mut piece = [0; 1000];
+                    while let Ok(len @ 1..) = replies.read(&mut piece).await
+                        && to_client.write_all(&piece[..len]).await.is_ok()
+                    {
+                        tokio::time::sleep(Duration::from_millis(20)).await;
+                    }
+                };
+                tokio::select! { _ = tokio::io::copy(&mut requests, &mut to_server) => {}, () = slowly => {} }
+            });
+        }
+    });
+    address
+}
+
+#[tokio::test]
+async fn over_a_slow_line_the_server_does_not_queue_lines_without_end() {
+    let scratch = scratch();
+    let server = [alone(&scratch, "source", &node(), &[]).await];
+    let recorder = Recorder::through(slow_line(server[0].addr()).await, &server).await;
+    // This is within the budget, but takes the line half a minute.
+    send(&server[0], &format!("SET a {};", "x".repeat(1000)).repeat(1500)).await;
+    let has_reconnected = async || {
+        let counts: String = server[0].ask(&["INFO", "commandstats"]).await.unwrap();
+        if counts.contains("cmdstat_monitor:calls=1,") { Err(counts) } else { Ok(()) }
+    };
+    wait::until("the recorder has left the queue behind", LIMIT, has_reconnected).await.unwrap();
+    let recording: Value = serde_json::from_str(&recorder.end().await.1).unwrap();
+    assert!(recording["watched_percent"].as_f64().unwrap() < 50.0, "{recording}");
+}
+
+#[tokio::test]
+async fn no_thread_lets_ctrl_z_suspend_a_watch() {
+    let scratch = scratch();
+    let server = [alone(&scratch, "source", &node(), &[]).await];
+    let recorder = Recorder::start(&server).await;
+    // The signal itself would prove nothing, since an orphaned process group ignores it.
+    for thread in std::fs::read_dir(format!("/proc/{}/task", recorder.child.id().unwrap())).unwrap() {
+        let Ok(status) = std::fs::read_to_string(thread.unwrap().path().join("status")) else { continue };
+        let blocked = status.lines().find_map(|line| line.strip_prefix("SigBlk:\t")).unwrap();
+        assert!(
+            u64::from_str_radix(blocked, 16).unwrap() & 1 << (Signal::SIGTSTP as u32 - 1) != 0,
+            "{status}"
+        );
+    }
+    send(&server[0], "GET a").await;
+    recorder.end().await;
+}
+
+#[tokio::test]
+async fn a_measured_key_does_not_count_as_used() {
+    let scratch = scratch();
+    let lines = ["maxmemory-policy allkeys-lfu", "lfu-log-factor 0", "lfu-decay-time 0"];
+    let server = [alone(&scratch, "source", &node(), &lines).await];
+    send(&server[0], "HSET cold a b").await;
+    let uses = async || server[0].ask::<u64>(&["OBJECT", "FREQ", "cold"]).await.unwrap();
+    let (before, recorder) = (uses().await, Recorder::start(&server).await);
+    send(&server[0], "GET a").await;
+    assert!(recorder.end().await.1.contains("\"hash\""));
+    assert_eq!(uses().await, before);
 }
 
 #[tokio::test]

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use clap::Args;
 use indicatif::HumanCount;
+use nix::sys::signal::{SigSet, SigmaskHow, Signal};
 use redoubt_admin::options::no_url;
 use redoubt_admin::terminal::{joined, shell_word};
 use redoubt_admin::{Result, error, interrupt};
@@ -42,6 +43,8 @@ pub struct Arguments {
 }
 
 pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
+    // This comes first, since a side starts a thread, and any thread could take the signal.
+    let _unsuspended = Unsuspended::begin();
     let side = sides::only(ctl, Some(&args.from))?;
     if let Some(db @ 1..) = side.database {
         return Err(error!("ADDRESS names database {db}, and a recording has all of them. Leave /{db} out."));
@@ -80,6 +83,24 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
         size(bytes)
     ));
     Ok(())
+}
+
+/// Holds back Ctrl-Z in this thread and in those that it starts, until this is dropped. A server would queue its lines
+/// for a suspended watch without a limit.
+struct Unsuspended(Option<SigSet>);
+
+impl Unsuspended {
+    fn begin() -> Unsuspended {
+        Unsuspended(SigSet::from(Signal::SIGTSTP).thread_swap_mask(SigmaskHow::SIG_BLOCK).ok())
+    }
+}
+
+impl Drop for Unsuspended {
+    fn drop(&mut self) {
+        if let Some(before) = self.0 {
+            _ = before.thread_set_mask();
+        }
+    }
 }
 
 /// A temporary file beside `file`. It is made first, so that a wrong path does not cost a whole recording.

@@ -37,6 +37,8 @@ pub fn measure(ctl: &Ctl, side: &Side, sampled: &[SampledKey]) -> Result<(Vec<Sh
     let mut places = BTreeMap::<(usize, u32), (u64, Vec<usize>)>::new();
     for master in &masters.all {
         let link = side.connect(&master.address)?;
+        // A measured key should not seem used to LRU and LFU. Redis before 7.2 refuses this.
+        link.try_call("CLIENT NO-TOUCH ON")?;
         let info = link.info("INFO")?;
         data.memory_bytes += info.used_memory_dataset;
         for (db, database) in info.databases {

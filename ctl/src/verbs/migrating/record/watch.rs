@@ -3,6 +3,9 @@
 //! A server pays for each command that it shows. So each master has a budget of commands and bytes for a second. When that
 //! is spent, the connection is closed, and a new one begins with the next second. A quiet server is watched throughout,
 //! and a busy one in samples. INFO commandstats then tells the true rate, and which commands the samples have missed.
+//!
+//! A server keeps all lines that are not yet read, by default without a limit, and may evict keys for them. So the
+//! connection is also closed when the lines arrive later and later, as over a slow network.
 
 use std::collections::BTreeMap;
 use std::io::{self, BufRead, ErrorKind, Read};
@@ -21,7 +24,7 @@ use redoubt_admin::{Result, error, interrupt, span};
 use redoubt_engine::commands::COMMANDS;
 use redoubt_net::blocking::Connection;
 use redoubt_wire::commands::spec::CommandSpec;
-use redoubt_workload::monitor::Window;
+use redoubt_workload::monitor::{Window, time_of};
 use redoubt_workload::observer::{Choice, Observed, Observer};
 use redoubt_workload::recording::is_plain_name;
 
@@ -36,6 +39,8 @@ const PERIOD: Duration = Duration::from_secs(1);
 const JITTER_MS: u64 = 200;
 /// A longer line is given up, and with it the connection.
 const MOST_LINE_BYTES: usize = 16 << 20;
+/// A long line is read in pieces of this size, so that the clock is looked at while it arrives.
+const PIECE_BYTES: usize = 16 << 10;
 /// The longest time between two looks at the clock and at Ctrl-C.
 const TICK: Duration = Duration::from_millis(50);
 const LONGEST: Duration = Duration::from_hours(24);
@@ -62,7 +67,7 @@ pub struct Watched {
 #[derive(Default)]
 struct Tally {
     lines: u64,
-    /// The number of pauses, after a budget was spent.
+    /// The number of pauses, after a budget was spent or the lines came late.
     gaps: u64,
     /// The lines that were too long, or had an unknown form.
     unread: u64,
@@ -72,6 +77,28 @@ struct Tally {
 struct Shared {
     state: Mutex<(Observer, Tally)>,
     is_over: AtomicBool,
+}
+
+/// Tells from the times in the lines whether the server queues them faster than they are read.
+#[derive(Default)]
+struct Lag {
+    /// The least difference between our clock and the server's.
+    least_secs: Option<f64>,
+    /// The time since which all lines have come more than a [`PERIOD`] late.
+    late_since: Option<Duration>,
+}
+
+impl Lag {
+    /// Notes a line that is being read at `now`. Returns whether the lines have been late for a whole [`PERIOD`], which a
+    /// short stall of this program does not bring about.
+    fn is_lasting(&mut self, line: &[u8], now: Duration) -> bool {
+        let Some(shown_secs) = time_of(line) else { return false };
+        let secs = now.as_secs_f64() - shown_secs;
+        let least_secs = self.least_secs.map_or(secs, |least| least.min(secs));
+        self.least_secs = Some(least_secs);
+        self.late_since = (secs - least_secs > PERIOD.as_secs_f64()).then(|| self.late_since.unwrap_or(now));
+        self.late_since.is_some_and(|since| now - since > PERIOD)
+    }
 }
 
 /// Reads the length of a watch.
@@ -221,7 +248,7 @@ impl Shared {
         }
     }
 
-    /// Reads until the watch is over, or until a budget is spent. In that case it returns when the next one begins.
+    /// Reads until the watch is over, or until lines have to be left out. In that case it returns when to go on.
     fn read(
         &self,
         stream: &mut Connection,
@@ -230,22 +257,27 @@ impl Shared {
     ) -> io::Result<Option<Instant>> {
         stream.set_timeouts(TICK, TICK)?;
         let (mut period, mut bytes, mut line) = (Instant::now(), 0, Vec::new());
-        let mut over_since = None;
+        let (start, mut lag, mut over_since) = (period, Lag::default(), None);
         while over_since.is_none_or(|since: Instant| since.elapsed() < PERIOD) {
             if over_since.is_none() && self.is_over() {
                 // The reply comes after the lines that are still on their way. It is the first that has no time.
                 stream.send(&["PING"])?;
                 over_since = Some(Instant::now());
             }
-            match stream.take((MOST_LINE_BYTES - line.len()) as u64).read_until(b'\n', &mut line) {
+            let read = stream.take(PIECE_BYTES as u64).read_until(b'\n', &mut line);
+            if lag.is_lasting(&line, start.elapsed()) {
+                return Ok(Some(Instant::now() + PERIOD));
+            }
+            match read {
                 Ok(_) if over_since.is_some() && line.get(1).is_some_and(|byte| !byte.is_ascii_digit()) => {
-                    break;
+                    return Ok(None);
                 }
                 Ok(_) if line.ends_with(b"\n") => {
                     bytes += line.len();
                     lines.push(std::mem::take(&mut line));
                 }
-                Ok(_) if line.len() < MOST_LINE_BYTES => return Err(ErrorKind::UnexpectedEof.into()),
+                Ok(0) => return Err(ErrorKind::UnexpectedEof.into()),
+                Ok(_) if line.len() < MOST_LINE_BYTES => {}
                 Ok(_) => {
                     bytes += line.len();
                     self.state.lock().1.unread += 1;
@@ -262,7 +294,8 @@ impl Shared {
                 self.take(window, lines);
             }
         }
-        Ok(None)
+        // The last lines have not arrived in time.
+        Ok(Some(Instant::now()))
     }
 
     fn take(&self, window: &mut Window, lines: &mut Vec<Vec<u8>>) {
@@ -291,4 +324,24 @@ fn source_of(info: &Info) -> String {
         .find(|(_, version)| !version.is_empty())
         .map(|(name, version)| format!("{name} {version}"));
     named.filter(|name| is_plain_name(name)).unwrap_or_else(|| "The server".into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The index of the first line at which the lag lasts. Each has the seconds at which it was shown and read.
+    fn lasts_at(lines: &[(u64, u64)]) -> Option<usize> {
+        let mut lag = Lag::default();
+        lines.iter().position(|(shown, read)| {
+            let line = format!("+{}.000000 [0 lua] \"GET\" \"a", 1_700_000_000 + shown);
+            lag.is_lasting(line.as_bytes(), Duration::from_secs(*read))
+        })
+    }
+
+    #[test]
+    fn a_queue_that_grows_is_a_lasting_lag_and_a_stall_is_none() {
+        assert_eq!(lasts_at(&[(0, 0), (1, 2), (2, 4), (3, 6)]), Some(3));
+        assert_eq!(lasts_at(&[(0, 0), (1, 9), (2, 9), (20, 20), (21, 30), (30, 30)]), None);
+    }
 }
