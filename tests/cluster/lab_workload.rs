@@ -65,7 +65,8 @@ async fn a_workload_that_fits_is_served_in_both_modes_on_data_of_its_size() {
         assert!(counts.served > 0 && counts.failed > 0 && replayed.peak_per_second > 0.0, "{replayed:?}");
         let due = comparison.workload.as_ref().unwrap().per_second * counts.seconds;
         assert!((0.5..1.1).contains(&((counts.served + counts.failed) as f64 / due)), "{replayed:?}");
-        assert!((8_000_000..20_000_000).contains(&replayed.data_bytes), "{replayed:?}");
+        // The hashes take 10.5 MB, each master's buffers 0.7 MB, and a cluster's tables for the slots about 2.5 MB.
+        assert!((8_000_000..16_000_000).contains(&replayed.data_bytes), "{replayed:?}");
     }
     let files = files_under(&scratch.path().join("run")).unwrap();
     assert!(!files.iter().any(|file| file.extension().is_some_and(|ending| ending == "aof")), "{files:?}");
