@@ -103,6 +103,8 @@ impl Window {
                     observer.add(&transaction);
                 }
             }
+            // Within a transaction, UNWATCH is one of its commands.
+            "unwatch" if self.clients.get(client).is_some_and(|seen| seen.is_transaction) => {}
             "discard" | "unwatch" | "reset" => _ = self.clients.remove(client),
             _ if !counts => {}
             _ => match self.clients.get_mut(client) {
@@ -120,6 +122,12 @@ impl Window {
             observer.add(request);
         }
     }
+}
+
+/// The server's Unix time in seconds at the start of a line, which need not be complete.
+pub fn time_of(line: &[u8]) -> Option<f64> {
+    let end = line.iter().position(|byte| *byte == b' ')?;
+    str::from_utf8(&line[..end]).ok()?.parse().ok()
 }
 
 /// The database, the client and the arguments of a line.
