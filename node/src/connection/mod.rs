@@ -227,8 +227,11 @@ impl<S: Socket> Connection<S> {
             }
             let (turn, fed) = self.turn();
             if fed {
-                // The writes that are acknowledged below are in the replicas' sockets by then.
-                self.client.shared.flush_together().await;
+                // Let other ready connections execute first, so that one write to each replica serves all; the writes
+                // acknowledged below are in the replicas' sockets by then.
+                let last_flush = self.client.shared.last_flush();
+                tokio::task::yield_now().await;
+                self.client.shared.flush_once_after(last_flush);
                 if let (Some(delay), None) = (write_delay(&self.client.shared, self.client.id), &self.replica)
                 {
                     Box::pin(sleep(delay)).await;

@@ -107,13 +107,15 @@ impl Shared {
         self.flushes.ended.fetch_max(number, SeqCst);
     }
 
-    /// Like [`Shared::flush_replicas`], but lets the other ready connections execute first, so that one flush serves all.
-    pub async fn flush_together(&self) {
-        let before = self.flushes.begun.load(SeqCst);
-        tokio::task::yield_now().await;
-        // Among many clients, the next round begins before all of this one have continued. If each of them flushed what
-        // has come since, writes and syncs would serve only a few commands.
-        if self.flushes.ended.load(SeqCst) <= before {
+    /// The number of the last flush that has begun. Any later one covers all that is in the stream now.
+    pub fn last_flush(&self) -> u64 {
+        self.flushes.begun.load(SeqCst)
+    }
+
+    /// Flushes, unless a flush after the one with this `number` has ended. Among many clients, the next round begins before
+    /// all of this one have continued. If each of them flushed what has come since, a sync would serve only a few commands.
+    pub fn flush_once_after(&self, number: u64) {
+        if self.flushes.ended.load(SeqCst) <= number {
             self.flush_replicas();
         }
     }
@@ -246,28 +248,20 @@ impl Core {
 
 #[cfg(test)]
 mod tests {
-    use std::pin::pin;
-    use std::task::{Context, Waker};
-
     use redoubt_engine::config::Config;
 
-    use super::*;
     use crate::testing::Stage;
 
     #[tokio::test]
     async fn one_flush_serves_all_that_have_written_before_it_and_no_later_one() {
         let stage = Stage::new(Config::default());
-        let (shared, cx) = (&stage.shared, &mut Context::from_waker(Waker::noop()));
-        let before = shared.flushes.begun.load(SeqCst);
-        let flushes = || shared.flushes.begun.load(SeqCst) - before;
-        let (mut first, mut second) = (pin!(shared.flush_together()), pin!(shared.flush_together()));
-        assert!(first.as_mut().poll(cx).is_pending() && second.as_mut().poll(cx).is_pending());
-        first.await;
-        let mut later = pin!(shared.flush_together());
-        assert!(later.as_mut().poll(cx).is_pending());
-        second.await;
-        assert_eq!(flushes(), 1);
-        later.await;
-        assert_eq!(flushes(), 2);
+        let shared = &stage.shared;
+        let of_round = shared.last_flush();
+        shared.flush_once_after(of_round);
+        let of_next_round = shared.last_flush();
+        shared.flush_once_after(of_round);
+        assert_eq!(shared.last_flush(), of_round + 1);
+        shared.flush_once_after(of_next_round);
+        assert_eq!(shared.last_flush(), of_round + 2);
     }
 }
