@@ -11,8 +11,8 @@ pub const SYNC_EVERY_BYTES: u64 = 4 << 20;
 const SMALLEST_PIECE_BYTES: u64 = 128 << 10;
 /// Small pieces are large enough for this rate, if each sync is as quick as the quickest so far.
 const BYTES_A_MICROSECOND: u64 = 100;
-/// The time after a sync for which further ones are expected.
-const EXPECTED: Duration = Duration::from_secs(1);
+/// The time after a sync for which further ones are expected. It is short, so that a trickle of writes slows little.
+const EXPECTED: Duration = Duration::from_millis(100);
 
 /// The syncs of the append-only file that replies wait for.
 #[derive(Debug, Default)]
