@@ -55,6 +55,8 @@ pub struct Workspace {
     pub rest: Option<Pin<Box<Sleep>>>,
     /// The workspace's share of [`spare_bytes`].
     pub spare: Option<Spare>,
+    /// The number of the last flush that had begun when the last batch ended.
+    pub last_flush: u64,
 }
 
 /// A number of bytes that count as spare memory until this value is dropped.

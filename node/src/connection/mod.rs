@@ -229,9 +229,11 @@ impl<S: Socket> Connection<S> {
             if fed {
                 // Let other ready connections execute first, so that one write to each replica serves all; the writes
                 // acknowledged below are in the replicas' sockets by then.
-                let last_flush = self.client.shared.last_flush();
+                self.work.get_or_insert_with(Workspace::take).last_flush = self.client.shared.last_flush();
                 tokio::task::yield_now().await;
-                self.client.shared.flush_once_after(last_flush);
+                self.client
+                    .shared
+                    .flush_once_after(self.work.as_ref().map_or(u64::MAX, |work| work.last_flush));
                 if let (Some(delay), None) = (write_delay(&self.client.shared, self.client.id), &self.replica)
                 {
                     Box::pin(sleep(delay)).await;
