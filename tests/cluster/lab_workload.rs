@@ -29,7 +29,7 @@ async fn record(scratch: &Scratch, commands: &str) {
         .current_dir(scratch.path());
     let mut link = client::connect(server.addr(), LONG_TIMEOUT).await.unwrap();
     let application = async {
-        for turn in 0_u64.. {
+        for turn in 0..u64::MAX {
             let mut pipeline = redis::pipe();
             for line in commands.replace('#', &turn.to_string()).split(';') {
                 pipeline.add_command(client::cmd(&Vec::from_iter(line.split_whitespace())));

@@ -183,8 +183,7 @@ impl Site {
             (self.out().join("application/ca.crt"), address.parse::<SocketAddr>().unwrap());
         let settings = Settings { ca_cert_file: Some(authority.clone()), ..Settings::default() };
         let tls = authority.exists().then(|| Certificates::load(&settings, Purpose::Client).unwrap());
-        let open =
-            || Ok(Connection::open([address], Duration::from_secs(10), Default::default(), tls.as_ref())?);
+        let open = || Connection::open([address], Duration::from_secs(10), Default::default(), tls.as_ref());
         self.net.host(DESK).run(open)
     }
 
