@@ -278,6 +278,27 @@ fn switches_of_sites_amid_faults_keep_one_history() {
 }
 
 #[test]
+fn an_automatic_set_keeps_its_promise_until_an_operator_ends_it_and_then_forms_again() {
+    sound(Scenario::Automatic, 0, SICK, 2);
+}
+
+fn mistakes_automatic_set((first_seed, flaw, rules): (u64, Flaw, &[Rule])) {
+    let rule = found_in(Scenario::Automatic, first_seed, flaw);
+    assert!(rules.contains(&rule), "{rule:?}");
+}
+
+const ABSENT_REPLICA: Flaw = Flaw::Sentinel(SentinelMistake::EndsForAbsentReplica);
+const ABSENT_MEMBER: Flaw = Flaw::Sentinel(SentinelMistake::RecoversWithoutMember);
+const LOST: &[Rule] = &[Rule::Kept, Rule::Fresh, Rule::Fullest];
+
+in_parts!(a_mistake_in_an_automatic_set_is_found, mistakes_automatic_set:
+    ends_for_absent_replica = (0, super::ABSENT_REPLICA, &[super::Rule::Lasts]),
+    recovers_without_member = (0, super::ABSENT_MEMBER, &[super::Rule::Fullest]),
+    forgets_it = (0, super::Flaw::Node(super::Mistake::ForgetsAutomaticSet), super::LOST),
+    leaves_for_any_master = (0, super::Flaw::Node(super::Mistake::LeavesForAnyMaster), super::LOST)
+);
+
+#[test]
 fn a_serving_site_that_depends_on_the_standby_is_found() {
     for (first_seed, flaw) in [
         (1, Flaw::Node(Mistake::AdmitsStandby)),

@@ -22,7 +22,6 @@ x-node: &node
       save ""
       runtime-dir /run/redoubt
       target-sync-replicas 1
-      sync-when-alone yes
       repl-backlog-size 16mb
       repl-diskless-sync-delay 0
 
@@ -37,7 +36,6 @@ x-sentinel: &sentinel
       sentinel node mymaster node-1 6379
       sentinel node mymaster node-2 6379
       sentinel node mymaster node-3 6379
-      sentinel recover-after-power-cut mymaster yes
       sentinel down-after-milliseconds mymaster 2000
       sentinel failover-timeout mymaster 30000
 

@@ -127,6 +127,8 @@ fn start(mut args: Vec<OsString>) -> Result<i32, String> {
         None => {
             refuse_stray_state(&declared::path())?;
             check_writable(&file)?;
+            let text = fs::read(&file).map_err(|e| format!("{}: {e}", file.display()))?;
+            state_file::notes::read(&text, &mut config);
             let state_file = StateFile::new(file.clone(), usual_lines(&settings, &directives, &named));
             Files { state_file, included: Included::find(&directives, &named), declared: None }
         }

@@ -52,12 +52,12 @@ fn with_booted_systemd_and_with_dpkg_and_with_sshd_colleagues_share_an_older_fol
 async fn older_folder(site: &mut Site) {
     let init = "init --mode sentinel --memory 1gb 10.0.0.{1,2,3}";
     let own = append("redoubt-hosts", "save 900 1");
-    let older = r"sed -zi 's/\n#[^\n]*\nsync-when-alone yes\n//' redoubt-hosts/*/node-6379.conf";
+    let older = r"sed -zi 's/\n#[^\n]*\nruntime-dir [^\n]*\n//' redoubt-hosts/*/node-6379.conf";
     let said = deploy(site, &format!("redoubtctl {init}; {older}; {own}"), "").await;
-    assert!(said.contains("    sync-when-alone yes"), "{said}");
+    assert!(said.contains("    runtime-dir /run/redoubt/node-6379"), "{said}");
     let said = deploy(site, "rm redoubt-hosts/.seen.json", "--add-new-lines").await;
     assert!(said.contains("has no record") && !said.contains("the folder lacks them"), "{said}");
-    all_nodes_have(site, "sync-when-alone", "yes").await;
+    all_nodes_have(site, "runtime-dir", "/run/redoubt/node-6379").await;
     all_nodes_have(site, "save", "900 1").await;
     site.desk(&format!(
         "redoubtctl {init} --out fresh; names() {{ grep -hoE '^(sentinel )?[a-z-]+' $1/10.0.0.1/*.conf | sort -u; }}

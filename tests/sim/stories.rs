@@ -118,7 +118,7 @@ fn the_model_of_the_original_takes_as_long_as_the_original() {
 }
 
 #[test]
-fn coordinated_failovers_under_load_lose_no_write_and_others_do() {
+fn an_operators_failovers_under_load_lose_no_write() {
     for coordinated in [true, false] {
         let (mut lost, mut done) = (0, 0);
         for seed in 0..10 {
@@ -133,7 +133,7 @@ fn coordinated_failovers_under_load_lose_no_write_and_others_do() {
             done += world.checks.failovers;
         }
         assert_eq!(done, 30, "coordinated: {coordinated}");
-        assert_eq!(lost == 0, coordinated, "coordinated: {coordinated}, {lost} bytes lost");
+        assert_eq!(lost, 0, "coordinated: {coordinated}");
     }
 }
 

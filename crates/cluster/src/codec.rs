@@ -68,6 +68,10 @@ const IS_MEMBER: u8 = 0x10;
 const MODES: [Mode; 4] = [Mode::Off, Mode::Wanted, Mode::On, Mode::Ended];
 const MODE_SHIFT: u8 = 2;
 const IS_SICK: u8 = 0x02;
+/// Further flags of ours: the highest bits of the second byte.
+const KNOWS_AUTOMATIC: u8 = 0x80;
+const IS_AUTOMATIC: u8 = 0x40;
+const IS_BARRED: u8 = 0x20;
 const READS_LIGHT: u8 = 0x01;
 
 /// A header has 30 reserved bytes. The last ones hold the kind of the sender's proof, and the proof.
@@ -161,15 +165,21 @@ pub fn decode_after(bytes: &[u8], last_slots: &mut Option<Arc<SlotSet>>) -> Resu
         let (other_port, bus_port, flags) = (fields.u16()?, fields.u16()?, Flags(fields.u16()?));
         let state_ok = fields.u8()? == 0;
         let marks = fields.u8()?;
-        fields.skip(1)?;
-        let own = fields.u8()?;
+        let (further, own) = (fields.u8()?, fields.u8()?);
         let standing = Standing {
             master_forgot: own & MASTER_FORGOT != 0,
             may_differ: own & MAY_DIFFER != 0,
             is_sick: own & IS_SICK != 0,
         };
         let mode = MODES[usize::from(own >> MODE_SHIFT & 3)];
-        let insync = insync::Marks { mode, speaks: own & READS_NOTES != 0, is_member: own & IS_MEMBER != 0 };
+        let insync = insync::Marks {
+            mode,
+            speaks: own & READS_NOTES != 0,
+            is_member: own & IS_MEMBER != 0,
+            knows_automatic: further & KNOWS_AUTOMATIC != 0,
+            is_automatic: further & IS_AUTOMATIC != 0,
+            is_barred: further & IS_BARRED != 0,
+        };
         let (paused, force, extensions) = (marks & 1 != 0, marks & 2 != 0, marks & 4 != 0);
         let marks = Marks { paused, force, extensions, light: own & READS_LIGHT != 0, standing, insync };
         Ok((version, kind, gossip_count, extension_count, sender, move |sender| Header {
@@ -338,13 +348,16 @@ pub fn encode(message: &Message, out: &mut Vec<u8>) {
         | (u8::from(may_differ) * MAY_DIFFER)
         | (u8::from(is_sick) * IS_SICK)
         | (u8::from(marks.light) * READS_LIGHT);
-    let insync::Marks { mode, speaks, is_member } = marks.insync;
+    let insync::Marks { mode, speaks, is_member, knows_automatic, is_automatic, is_barred } = marks.insync;
+    let further = (u8::from(knows_automatic) * KNOWS_AUTOMATIC)
+        | (u8::from(is_automatic) * IS_AUTOMATIC)
+        | (u8::from(is_barred) * IS_BARRED);
     let own = own
         | (u8::from(speaks) * READS_NOTES)
         | (u8::from(is_member) * IS_MEMBER)
         | (mode as u8) << MODE_SHIFT;
     let marks = u8::from(marks.paused) | u8::from(marks.force) << 1 | u8::from(marks.extensions) << 2;
-    out.extend_from_slice(&[u8::from(!header.state_ok), marks, 0, own]);
+    out.extend_from_slice(&[u8::from(!header.state_ok), marks, further, own]);
     debug_assert_eq!(out.len() - start, HEADER_LEN);
     write_body(body, out);
     let len = (out.len() - start) as u32;

@@ -4,6 +4,7 @@
 
 use std::net::IpAddr;
 
+use redoubt_insync::Ending;
 use redoubt_wire::slot_set::SlotSet;
 
 use super::id::NodeId;
@@ -248,6 +249,9 @@ impl Cluster {
                 if !holds_keys {
                     self.table.migrating.remove(&slot);
                 }
+                if (owner == Some(self.me)) != (to == self.me) {
+                    self.note_open_slot();
+                }
                 self.assign(&SlotSet::from_iter([slot]), Some(to));
                 if to == self.me {
                     if self.table.importing.remove(&slot).is_some() && self.bump_epoch() {
@@ -267,6 +271,7 @@ impl Cluster {
             }
         }
         if marks(&self.table) != before {
+            self.note_open_slot();
             self.tell_shard();
         }
         self.changed();
@@ -298,7 +303,8 @@ impl Cluster {
             return Err("I'm a replica but my master is unknown to me".into());
         };
         let node = &self.members[master];
-        if takeover == Takeover::Agreed && (node.has_failed() || node.reachable().is_none()) {
+        let is_master_gone = node.has_failed() || node.reachable().is_none();
+        if takeover == Takeover::Agreed && is_master_gone {
             return Err("Master is down or failed, please use CLUSTER FAILOVER FORCE".into());
         }
         if takeover == Takeover::Agreed && me.standing.may_differ {
@@ -307,12 +313,20 @@ impl Cluster {
                 CLUSTER FAILOVER FORCE"
                 .into());
         }
+        let is_spare = self.has_automatic_set() && !self.insync.marks.is_member;
         if takeover == Takeover::Alone {
+            self.end_automatic_set(Ending::Takeover);
             self.log(Level::Notice, "Taking over the master (user request).".into());
             self.bump_epoch();
             self.take_over(false);
+        } else if is_spare && !is_master_gone {
+            // Only the master can let a spare join its set.
+            self.begin_take_over(false);
         } else {
-            self.begin_take_over(master, takeover == Takeover::Forced);
+            if is_spare {
+                self.end_automatic_set(Ending::Failover);
+            }
+            self.begin_take_over(takeover == Takeover::Forced);
         }
         Ok(())
     }

@@ -124,8 +124,8 @@ pub enum ConnId {
 pub struct Config {
     /// `cluster-node-timeout`.
     pub node_timeout_ms: Ms,
-    /// `cluster-down-on-refused`; with 0 a refused connection counts like any other failed attempt.
-    pub down_on_refused_ms: Ms,
+    /// `cluster-down-on-refused`; with 0 a refused connection counts like any other failed attempt. `None` is `auto`.
+    pub down_on_refused_ms: Option<Ms>,
     /// `cluster-down-on-silent-host`; with 0 a silent host gets the node timeout like a silent process.
     pub down_on_silent_host_ms: Ms,
     /// `cluster-ping-interval`; without it, the interval follows from the node timeout and the number of nodes.
@@ -177,7 +177,7 @@ impl Default for Config {
     fn default() -> Self {
         Config {
             node_timeout_ms: 15_000,
-            down_on_refused_ms: 0,
+            down_on_refused_ms: None,
             down_on_silent_host_ms: 0,
             ping_interval_ms: None,
             replica_validity_factor: 10,

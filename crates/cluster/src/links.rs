@@ -472,7 +472,7 @@ impl Cluster {
                 extensions: true,
                 light: true,
                 standing: me.standing,
-                insync: self.insync.marks,
+                insync: self.marks_for_header(),
             },
         }
     }

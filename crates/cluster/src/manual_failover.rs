@@ -54,7 +54,7 @@ pub(super) enum HandOver {
 
 impl Cluster {
     /// Begins to take over from our master.
-    pub(super) fn begin_take_over(&mut self, master: Key, forced: bool) {
+    pub(super) fn begin_take_over(&mut self, forced: bool) {
         self.end_hand_over();
         self.election = Default::default();
         let until = self.now.ms + TAKE_MS;
@@ -64,7 +64,15 @@ impl Cluster {
         (self.course.asked, self.course.caught_up_at) = (Some((cause, self.now.ms)), None);
         let what = if forced { "Forced failover" } else { "Manual failover" };
         self.log(Level::Notice, format!("{what} user request accepted."));
-        if !forced && let Some(conn) = self.members[master].reachable() {
+        self.ask_for_hand_over();
+    }
+
+    /// Asks our master to hold its writes back, if we wait for that.
+    pub(super) fn ask_for_hand_over(&mut self) {
+        if let HandOver::Taking { forced: false, master_offset: None, .. } = self.hand_over
+            && let Some(master) = self.members[self.me].master()
+            && let Some(conn) = self.members[master].reachable()
+        {
             // Send a heartbeat first: the master ignores the request of a node that it does not yet know as its
             // replica.
             self.heartbeat(conn, Some(master), Heartbeat::Pong);
@@ -110,7 +118,7 @@ impl Cluster {
             let (cause, why) =
                 if self.is_sick(from) { (Cause::Sick, "is sick") } else { (Cause::Shutdown, "shuts down") };
             self.log(Level::Notice, format!("The master {why}, and asks this replica to take over."));
-            self.begin_take_over(from, false);
+            self.begin_take_over(false);
             self.course.asked = Some((cause, self.now.ms));
         }
     }
@@ -147,6 +155,9 @@ impl Cluster {
     /// Handles the request of one of our replicas to take over.
     pub(super) fn hand_over_wanted(&mut self, from: Key) {
         if self.members[from].master() != Some(self.me) || self.members[self.me].is_replica() {
+            return;
+        }
+        if self.admits_successor_first(from) {
             return;
         }
         // A handover in progress is replaced, not ended: ending it would release the writes.

@@ -94,6 +94,8 @@ pub(super) struct Node {
     pub shown: Shown,
     /// The node reads light messages, and takes part in sparse pings.
     pub light: bool,
+    /// The node's last message came from a program that knows no automatic in-sync sets.
+    pub is_foreign: bool,
     /// The node is of our shard, or one of us votes for the other's shard (`watch`).
     pub is_close: bool,
     pub config_epoch: u64,
@@ -176,6 +178,7 @@ impl Node {
             refusals: false,
             shown: Shown::Proof,
             light: false,
+            is_foreign: false,
             is_close: false,
             config_epoch: 0,
             epoch_rose_at: 0,

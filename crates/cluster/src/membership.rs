@@ -422,6 +422,7 @@ impl Cluster {
     /// Leaves the cluster and becomes an empty master that knows no other node. `hard` also takes a new id and resets
     /// the epoch to 0.
     pub(super) fn reset(&mut self, hard: bool) {
+        self.say_farewell();
         if self.members[self.me].is_replica() {
             self.set_master_role(self.me);
             self.disk.following = false;

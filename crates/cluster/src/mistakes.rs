@@ -102,6 +102,12 @@ pub(super) enum Mistake {
     OutlastsAtOnce,
     /// A node does not tell those which it has forgotten that their shard has gone on without them.
     IgnoresGivenUp,
+    /// An automatic set ends because its replica is out of reach.
+    EndsForAbsentReplica,
+    /// An automatic set ends because its voters are out of reach.
+    EndsForAbsentVoters,
+    /// An automatic set goes on with the fullest copy while the node of a member is away.
+    RecoversWithoutMember,
     /// The target of a migration writes no snapshot. The simulator's model of its driver makes this mistake.
     #[cfg(test)]
     NoSnapshot,

@@ -14,6 +14,9 @@
 //!   to read.
 //! - A master that failed this way and is back does not stay failed for two node timeouts.
 
+use redoubt_insync::DOWN_ON_REFUSED_MS;
+
+use super::insync::Mode;
 use super::members::{Key, Node};
 use super::message::Heartbeat;
 use super::{Cluster, ConnId, Ms, Now};
@@ -32,10 +35,18 @@ impl Cluster {
         self.finish();
     }
 
+    /// The time for which a node's host may refuse connections, or 0. By default only a node with an in-sync set has one, since a
+    /// wrong verdict costs any other its writes.
+    fn refusal_limit(&self, node: &Node) -> Ms {
+        let usual = if node.insync.mode == Mode::On { DOWN_ON_REFUSED_MS } else { 0 };
+        self.config.down_on_refused_ms.unwrap_or(usual)
+    }
+
     /// Handles a connection attempt that the host refused.
     pub(super) fn refused(&mut self, conn: ConnId) {
-        let (now, limit) = (self.now.ms, self.config.down_on_refused_ms);
         let attempt = self.conns.get(&conn).and_then(|conn| Some((conn.node?, conn.since)));
+        let (now, limit) =
+            (self.now.ms, attempt.map_or(0, |(key, _)| self.refusal_limit(&self.members[key])));
         let counts = |(key, _): &(Key, Ms)| {
             limit > 0 && self.members[*key].answered_at.is_some() && !self.is_far(&self.members[*key])
         };
@@ -63,7 +74,7 @@ impl Cluster {
     /// Shortens the `usual` pause before the next attempt to connect to a node that may have just died. A dying process
     /// may still accept an attempt, so the first ones follow quickly even if none was refused yet.
     pub(super) fn hurried_pause(&self, node: &Node, usual: Ms) -> Ms {
-        let (now, limit) = (self.now.ms, self.config.down_on_refused_ms);
+        let (now, limit) = (self.now.ms, self.refusal_limit(node));
         if limit == 0 || !node.is_up() || node.answered_at.is_none() {
             return usual;
         }
@@ -78,7 +89,7 @@ impl Cluster {
         let may_lack_writes = if master.standing.is_sick {
             self.offset < master.offset
         } else {
-            self.config.down_on_refused_ms > 0
+            self.refusal_limit(master) > 0
         };
         let waits = may_lack_writes && self.is_fed && master.has_failed();
         if waits { master.heard_at.min(master.ailing_since) + self.config.node_timeout_ms } else { 0 }
@@ -98,7 +109,10 @@ mod tests {
 
     fn with_limit(host: usize, down_on_refused_ms: Ms) -> Cluster {
         let mut cluster = started(host);
-        cluster.configure(at(0), Config { down_on_refused_ms, ..cluster.config.clone() });
+        cluster.configure(
+            at(0),
+            Config { down_on_refused_ms: Some(down_on_refused_ms), ..cluster.config.clone() },
+        );
         cluster
     }
 

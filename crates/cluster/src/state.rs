@@ -88,6 +88,7 @@ impl Cluster {
     pub fn set_shutting_down(&mut self, now: Now, shuts_down: bool) {
         self.look_at_clock(now);
         self.state.shuts_down = shuts_down;
+        self.spread_automatic_records();
         self.finish();
     }
 

@@ -45,6 +45,7 @@ impl Engine {
             self.settings.config.insync(),
             terms,
         );
+        self.replication.feed.insync.set_priority(self.settings.config.priority_in_set());
     }
 
     /// Whether the node is meant for an in-sync set under Sentinels, knows of none, and has nothing that a first master could
@@ -79,16 +80,21 @@ impl Engine {
 
     /// Checks whether this replica's data may have diverged from its master's.
     pub fn note_difference(&mut self) {
-        let config = &self.settings.config;
-        let evicts = !config.replica_ignore_maxmemory && config.maxmemory > 0;
         let now_ms = self.monotonic_ms();
-        self.replication.note_difference(now_ms, evicts || !config.replica_read_only);
+        self.replication.note_difference(now_ms, self.settings.config.changes_own_copy());
     }
 
-    /// Fails if an in-sync set lets only the Sentinels promote a node.
-    pub(super) fn not_in_sync_mode(&self) -> Handled {
-        let insync = &self.replication.feed.insync;
-        if insync.is_waiting() || (insync.is_on() && !self.is_master()) {
+    /// Clears the way for REPLICAOF NO ONE, which ends an automatic set on this node if it comes from a person. A Sentinel's
+    /// command may be stale.
+    pub(super) fn leave_set_to_take_over(&mut self, is_person: bool) -> Handled {
+        let (is_master, insync) = (self.is_master(), &self.replication.feed.insync);
+        if insync.is_free_to_promote(is_master) {
+            return Ok(());
+        }
+        if is_person && insync.may_take_over() && !self.replication.is_starting() {
+            self.settle_unit();
+            self.replication.feed.insync.take_over(self.effects.offset());
+        } else if insync.is_waiting() || !is_master {
             return Err(CommandError::new(
                 "ERR With an in-sync set only the Sentinels make a master: use SENTINEL FAILOVER. To go on without them, at the risk of losing writes, first say REPLICAOF INSYNC FORGET.",
             ));
@@ -119,7 +125,7 @@ impl Engine {
         obeyed.map_err(|why| CommandError::new(format!("ERR In-sync order refused: {why}")))?;
         if let Step::Tell { .. } = order.step {
             feed.confirm("it was told its in-sync set");
-        } else if self.promote() {
+        } else if !matches!(order.step, Step::End(_)) && self.promote() {
             let text = format!("MASTER MODE enabled (user request from '{client}')");
             self.replication.feed.log(Level::Notice, text);
             self.output(Output::RoleChanged);

@@ -201,7 +201,7 @@ impl Engine {
             Some(_) => self.replication.restore_replica(replid, offset, db),
             None => {
                 self.replication.restore_master(replid, offset, db);
-                if self.settings.config.master_rejoin_guard && !self.replication.was_told_at_start() {
+                if self.settings.config.guards_rejoin(false) && !self.replication.was_told_at_start() {
                     self.replication.feed.set_guard();
                 }
             }
@@ -225,7 +225,8 @@ impl Engine {
     pub fn configure_replication(&mut self) {
         let now_ms = self.monotonic_ms();
         self.replication.feed.set_config(now_ms, feeding(&self.settings.config));
-        if !self.settings.config.master_rejoin_guard {
+        self.replication.feed.insync.set_priority(self.settings.config.priority_in_set());
+        if !self.settings.config.guards_rejoin(true) {
             self.replication.feed.lift_guard("the directive is off");
         }
         if self.settings.config.repl_hold_timeout_secs == 0 {

@@ -77,6 +77,7 @@ impl Deployment {
         // Diskless synchronisation would otherwise wait five seconds for more replicas.
         let node = ["save \"\"", "appendonly no", "repl-diskless-sync-delay 0"];
         let program = &shape.binaries.node;
+        let adapt_node = |index, spec| adapt_node(index, spec).asynchronous_unless_stated();
         let master = adapt_node(0, ServerSpec::with_file("node-1", program, &node)).start(&scratch).await?;
         let mut nodes = vec![master];
         for number in 2..shape.replicas + 2 {
@@ -279,10 +280,11 @@ fn sentinel_spec(number: usize, program: &Path, shape: &Shape, master: &Server) 
 /// Fails while the in-sync set of a master with this many replicas is smaller than it could be.
 pub(crate) async fn set_is_full(master: &Server, replicas: usize) -> Result<()> {
     let fields = master.info("replication").await?;
-    if !has_set(&fields) {
+    if !has_set(&fields) && !(fields.contains_key("insync_auto") && replicas > 0) {
         return Ok(());
     }
-    let (_, target): (String, usize) = master.ask(&["CONFIG", "GET", "target-sync-replicas"]).await?;
+    let (_, target): (String, String) = master.ask(&["CONFIG", "GET", "target-sync-replicas"]).await?;
+    let target = target.parse().unwrap_or(1);
     let members = fields.get("insync_replicas").and_then(|count| count.parse().ok()).unwrap_or(0);
     match fields["insync_state"].as_str() {
         "serving" if members >= replicas.min(target) => Ok(()),

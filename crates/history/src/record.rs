@@ -101,6 +101,13 @@ pub enum Event {
         /// The master's. They equal `keys` if some are only in other databases.
         master_keys: u64,
     },
+    /// An operator's act has ended an automatic in-sync set.
+    SetEnded {
+        /// The Sentinels' name for the master, or in a cluster the id of the node that has ended the set.
+        master: String,
+        /// The act, as a clause.
+        reason: String,
+    },
     /// A note of `redoubtctl`: it has written and checked a backup of this node's deployment.
     Backup {
         /// The age from which the backup is too old; 0 for none.
@@ -259,6 +266,7 @@ impl Record {
                 [master, from, to].into_iter().chain(vip_obstacle).collect()
             }
             Event::SlowCommand { command, client, .. } => vec![command, client],
+            Event::SetEnded { master, reason } => vec![master, reason],
             Event::FullSync { replica: text, .. }
             | Event::Copied { master: text, .. }
             | Event::KeysDiffer { master: text, .. } => vec![text],

@@ -27,7 +27,7 @@ enum Kind {
 
 fn kind(record: &Record) -> Kind {
     match record.event {
-        Event::Failover(_) | Event::SlotsLost { .. } => Kind::Failover,
+        Event::Failover(_) | Event::SlotsLost { .. } | Event::SetEnded { .. } => Kind::Failover,
         Event::Start { .. } | Event::Stop => Kind::Run,
         Event::Stall { .. } | Event::SlowCommand { .. } | Event::VipOutage { .. } => Kind::Stall,
         Event::FullSync { .. } | Event::Copied { .. } | Event::KeysDiffer { .. } => Kind::Sync,

@@ -4,7 +4,7 @@
 //! everything, once its link has stayed closed, or if it lags and a voter finds its host silent. All of this is policy:
 //! whoever is in the set, replies wait for it.
 //!
-//! A replica that has lost its place for lagging has to wait before its zone or host makes it preferred again: for 2 s
+//! A replica that has lost its place for lagging has to wait before its priority, zone or host makes it preferred again: for 2 s
 //! at first, and up to ten minutes if it keeps lagging.
 //!
 //! The loss of the master's zone costs no write while the set has a replica in another. So the best such replica, the *far*
@@ -17,7 +17,7 @@ use std::collections::BTreeSet;
 
 use crate::mistakes::{Mistake, Planted};
 use crate::timeline::Timeline;
-use crate::{CopyId, Link, Ms, Set, Terms, Zone};
+use crate::{CopyId, Link, Ms, Set, Terms, USUAL_PRIORITY, Zone};
 
 /// A replica whose link has been closed for this long is taken for dead. One that lives connects again sooner.
 const CLOSED_MS: Ms = 50;
@@ -80,6 +80,8 @@ struct Fitness {
     is_connected: bool,
     is_prompt: bool,
     is_healthy: bool,
+    /// `replica-priority` says which replica should take over, and only a member can.
+    priority: Reverse<u32>,
     distance: Distance,
 }
 
@@ -109,6 +111,7 @@ struct Follower {
     /// A voter has found the replica's host silent, and the replica has acknowledged nothing new since.
     is_host_silent: bool,
     is_sick: bool,
+    priority: u32,
     zone: Zone,
     distance: Distance,
     /// The replica has named a site that is neither the master's nor the serving one.
@@ -147,11 +150,12 @@ impl Follower {
             is_connected: is_open && (is_prompt || !self.is_host_silent),
             is_prompt,
             is_healthy: !self.is_sick,
+            priority: Reverse(self.priority),
             distance: self.distance,
         }
     }
 
-    /// The fitness with which a spare may displace a member. On probation its distance does not count. Its health soon
+    /// The fitness with which a spare may displace a member. On probation its priority and distance do not count. Its health soon
     /// counts again, since a sick member may be unable to take over.
     fn claim(&self, timeline: &Timeline) -> Fitness {
         let (fitness, served_ms) = (self.fitness(timeline), timeline.awake - self.probation.since);
@@ -159,7 +163,8 @@ impl Follower {
             return fitness;
         }
         let is_healthy = fitness.is_healthy && served_ms >= SHORTEST_PROBATION_MS;
-        Fitness { is_healthy, distance: Distance::SameHost, ..fitness }
+        let priority = Reverse(self.priority.max(USUAL_PRIORITY));
+        Fitness { is_healthy, priority, distance: Distance::SameHost, ..fitness }
     }
 
     /// Whether this spare is better than a `member`. Any spare has everything in a pause of the writes. So one that keeps
@@ -224,6 +229,7 @@ impl Followers {
                 closed_at: None,
                 is_host_silent: false,
                 is_sick: false,
+                priority: USUAL_PRIORITY,
                 zone: Zone::default(),
                 distance: Distance::OtherHost,
                 stands_by: false,
@@ -323,7 +329,7 @@ impl Followers {
             follower.is_host_silent &= offset == follower.offset;
             follower.offset = offset;
             follower.is_sick = receipt.is_sick && !planted.is(Mistake::KeepsSickReplica);
-            follower.zone = receipt.zone;
+            (follower.zone, follower.priority) = (receipt.zone, receipt.priority);
             follower.stands_by = receipt.site.differs_from(serving)
                 && receipt.site != zoning.site
                 && !planted.is(Mistake::AdmitsStandby);

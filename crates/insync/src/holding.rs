@@ -27,6 +27,8 @@ pub struct Holding {
     pub may_differ: bool,
     /// Only the node's disk vouches for its copy; see [`Member::has_rebooted`](crate::Member::has_rebooted).
     pub has_rebooted: bool,
+    /// The node has loaded only the sound part of its files.
+    pub is_damaged: bool,
 }
 
 /// The rank of a copy. An earlier field counts for more than all later ones.
@@ -55,6 +57,7 @@ impl Holding {
             is_restored: status.awaits_restore && is_named,
             may_differ,
             has_rebooted: status.has_rebooted,
+            is_damaged: status.is_damaged,
         }
     }
 
@@ -97,6 +100,7 @@ mod tests {
             is_restored: false,
             may_differ: false,
             has_rebooted: false,
+            is_damaged: false,
         }
     }
 

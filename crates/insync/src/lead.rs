@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use crate::record::{EPOCHS_OF_TAKEOVER, EPOCHS_WITHOUT_MAJORITY, Holder, Record, Seat};
-use crate::{CopyId, Ms, Set, Settings};
+use crate::{CopyId, Ending, Ms, Set, Settings};
 
 /// How long a step of a change may take at the first attempt.
 pub const STEP_MS: Ms = 1000;
@@ -33,12 +33,16 @@ pub enum Purpose<C> {
     Restore,
     /// The record gets another master, by a failover with this cause.
     Replace(C),
+    /// The Sentinels end an automatic set, whether or not its master is in reach.
+    End(Ending),
+    /// The Sentinels have lost their records or their seats, and make a new record around the master that still serves.
+    Refound,
 }
 
 impl<C> Purpose<C> {
     /// Whether the master goes on serving, and need not be asked.
     pub fn is_amendment(self) -> bool {
-        matches!(self, Purpose::Amend | Purpose::Tidy)
+        matches!(self, Purpose::Amend | Purpose::Tidy | Purpose::End(_))
     }
 }
 
@@ -150,9 +154,9 @@ impl<A: crate::record::Address> Record<A> {
 
     /// The settings as SENTINEL INSYNC and CLUSTER INSYNC show them.
     pub fn setting_fields(&self) -> impl Iterator<Item = (&'static str, String)> {
-        let serving = self.settings.serving;
+        let Settings { serving, target, is_automatic, .. } = self.settings;
         [
-            ("target-sync-replicas", self.settings.target.to_string()),
+            ("target-sync-replicas", if is_automatic { "auto".into() } else { target.to_string() }),
             ("min-sync-replicas", self.settings.min.to_string()),
             ("max-unacknowledged-ms", self.settings.max_unacknowledged_ms.to_string()),
             ("patience-ms", self.ack_timeout_ms.to_string()),

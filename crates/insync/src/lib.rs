@@ -50,6 +50,10 @@
 //!     or goes on after a power cut. A master at another site wishes for all replicas at its own and at the serving one. The seats
 //!     move to the master's site, and only they judge the master and lead changes.
 //!
+//! 15. An *automatic* set (`target-sync-replicas auto`) begins by itself, once its master has a replica that may join and three
+//!     voters that know such sets. Its master serves meanwhile. No fault ends it, only an [`Ending`]: an operator's act that could not
+//!     keep the promise. When all its members have lost their copies and their nodes are back undamaged, the fullest copy goes on.
+//!
 //! [`round`] carries out rules 2, 3 and 5 for the leaders and voters of both modes.
 //!
 //! # Why no write is lost
@@ -104,6 +108,18 @@
 //! Its record names the new master's site as the serving one, and leaps so far ahead that the other site's records count as older.
 //! It cannot stop that site before the line returns. The leap also ends what rule 11 knows, so those nodes keep their extra writes.
 //!
+//! # Automatic sets
+//!
+//! Rule 15 only says when the first and the last record are made, so the argument holds between them. Three things are new:
+//!
+//! - **The first record protects the writes before it too.** Its only member is the master that has acknowledged them, and a replica
+//!   joins with all of them (7). Every Sentinel, or every node of the shard, has voted for it, so no usual election follows.
+//! - **The last record may have no votes.** A node that an operator commands, as with `CLUSTER FAILOVER TAKEOVER`, takes terms that
+//!   are off in an epoch that leaps ahead. Nothing is promised from then on, so the leap only has to make all nodes agree on the end.
+//!   Sentinels end a set without a majority only for SENTINEL FAILOVER. One that merely stops could be cut off with a former master.
+//! - **A master that has lost its folder serves**, since it cannot know of the set. What it acknowledges before a voter reaches it is not
+//!   promised. It is a new copy and knows no epoch, so no member follows it (10), and the writes before are safe.
+//!
 //! # When the promise is given up
 //!
 //! In three cases the next record has one copy, which need not be of the set before. The promise begins anew with that record,
@@ -114,7 +130,7 @@
 //! - With `recover-after-power-cut`, every member has lost its copy, and each one's node is back with the sound file of that copy.
 //!   The leader still has a majority, so it knows the newest set. Each of those files holds a beginning of what its member had, and
 //!   the fullest copy goes on. So a write is lost only if no member had synced it, and then nobody could have saved it by
-//!   waiting for a member.
+//!   waiting for a member. An automatic set also goes on from snapshots or from nothing, where Redis would, for the same reason.
 //!
 //! # One failover
 //!
@@ -127,6 +143,7 @@
 //! a Sentinel wins epoch 8, writes, tells         b,c
 //! ```
 
+mod ending;
 mod followers;
 mod holding;
 pub mod lead;
@@ -151,6 +168,7 @@ mod tests;
 mod timeline;
 mod words;
 
+pub use ending::Ending;
 pub use holding::Holding;
 pub use lossless::Lossless;
 pub use member::{Claim, Disk, Facts, Fate, LONGEST_DOUBT_MS, Link, Member, Output, Summary};
@@ -172,5 +190,12 @@ pub const WAKE: &str = "insync";
 pub const LONGEST_ACK_TIMEOUT_MS: Ms = 1000;
 /// The maximum number of replicas in an in-sync set.
 pub const MOST_REPLICAS: u32 = 15;
+/// The number of voters that an automatic set needs to begin, and that any set in a cluster does.
+pub const FEWEST_VOTERS: usize = 3;
+/// The times after which a member counts as down if its host refuses connections or is silent, unless a directive says otherwise.
+pub const DOWN_ON_REFUSED_MS: Ms = 50;
+pub const DOWN_ON_SILENT_HOST_MS: Ms = 300;
+/// The default of `replica-priority`.
+pub const USUAL_PRIORITY: u32 = 100;
 /// The highest allowed value of `max-unacknowledged-ms`.
 pub const LONGEST_UNACKNOWLEDGED_MS: u32 = 60_000;

@@ -11,6 +11,7 @@
 //! - on a replica, passes the master's terms to [`Member::greeted`] before it asks for data, passes each heartbeat to
 //!   [`Member::heard`], and sends [`Member::receipt`] whenever that changes.
 
+mod automatic;
 mod disk;
 mod driver;
 mod fate;
@@ -60,7 +61,13 @@ pub struct Member {
     settings: Settings,
     /// The node has left another shard's set, whose values its directives may still have.
     has_left_set: bool,
+    /// A person has named this replica's master, which it has yet to meet.
+    is_redirected: bool,
     provenance: Provenance,
+    /// The node has loaded only the sound part of its files, and has had no other data since.
+    is_damaged: bool,
+    /// See [`Member::set_priority`].
+    priority: u32,
     /// The offset that the master had when this replica connected to it.
     master_offset: u64,
     /// This replica's offset, and when it last advanced. No master can have a more recent proof (rule 9) from this
@@ -84,6 +91,8 @@ pub struct Member {
     paused: bool,
     is_shutting_down: bool,
     hands_over_until: Option<Ms>,
+    /// The address of the replica that an operator has named for the handover.
+    successor: Option<String>,
     call: Option<Call>,
     outputs: VecDeque<Output>,
     planted: Planted,
@@ -99,7 +108,10 @@ impl Member {
             shard: 0,
             settings,
             has_left_set: false,
+            is_redirected: false,
             provenance: Provenance::Trusted,
+            is_damaged: false,
+            priority: crate::USUAL_PRIORITY,
             master_offset: 0,
             fed: (0, now),
             heard_lease_ms: None,
@@ -115,6 +127,7 @@ impl Member {
             paused: false,
             is_shutting_down: false,
             hands_over_until: None,
+            successor: None,
             call: None,
             outputs: VecDeque::new(),
             planted: Planted::default(),
@@ -128,7 +141,8 @@ impl Member {
     /// Plants a deliberate mistake, right after the start.
     pub fn plant(&mut self, mistake: Mistake) {
         self.planted = Planted::new(Some(mistake));
-        if self.planted.is(Mistake::ServesUntold) && self.is_waiting() {
+        let forgets = self.planted.is(Mistake::ForgetsAutomaticSet) && self.is_automatic();
+        if (self.planted.is(Mistake::ServesUntold) || forgets) && self.is_waiting() {
             self.role = Role::Plain;
         }
     }
@@ -174,6 +188,11 @@ impl Member {
             (self.zoning.own, self.zoning.site) = (own, self.site.digest());
         }
         self.zoning.needs_second = min_zones > 1;
+    }
+
+    /// Sets the node's `replica-priority`, or 0 if its directives keep it out of the set.
+    pub fn set_priority(&mut self, priority: u32) {
+        self.priority = priority;
     }
 
     /// The terms of the newest in-sync record that the node knows.
@@ -286,14 +305,15 @@ impl Member {
         self.replace_copy(copy);
         self.membership = Membership::unknown(Settings::default());
         self.provenance = Provenance::Trusted;
-        self.adopt(Settings::default());
-        self.configure(Settings::default());
+        let settings = if self.settings.is_automatic { self.settings } else { Settings::default() };
+        self.adopt(settings);
+        self.configure(settings);
     }
 
     /// Applies changed in-sync directives. A master asks the Sentinels for a record with the new values.
     pub fn configure(&mut self, settings: Settings) {
         self.settings = settings;
-        if !settings.is_on() {
+        if !settings.is_on() && !settings.is_automatic {
             self.membership.is_unsure = false;
             self.provenance.end(Provenance::Damaged);
         }
@@ -311,7 +331,16 @@ impl Member {
     /// Makes this master ask the Sentinels for a coordinated failover until the given time; `None` withdraws the
     /// request.
     pub fn hand_over(&mut self, until: Option<Ms>) {
-        self.hands_over_until = until;
+        (self.hands_over_until, self.successor) = (until, None);
+    }
+
+    /// Names the replica for the handover that is under way. The master lets all replicas join, so that this one may take over.
+    pub fn name_successor(&mut self, address: String) {
+        self.successor = Some(address);
+    }
+
+    fn named_successor(&self) -> Option<&String> {
+        self.hands_over_until.and(self.successor.as_ref())
     }
 
     /// Whether this master has yielded to a successor, so that reads must also wait during a write pause.
@@ -384,8 +413,9 @@ impl Member {
             awaited: self.awaited_sync,
             is_sick: self.sickness.is_some(),
         };
+        let wants_waiting = self.wanted().replies_wait();
         if let Role::Serving(master_state) = &mut self.role {
-            if self.settings.replies_wait() {
+            if wants_waiting {
                 master_state.end_bounded_loss(facts.end);
             }
             master_state.update(now, facts, target, self.zoning, disk, &mut self.outputs);
@@ -451,6 +481,7 @@ impl Member {
             data_epoch: self.membership.data_epoch,
             promised: self.membership.newest_epoch(),
             lossless_since: self.membership.lossless.map_or(0, |lossless| lossless.since),
+            settings: self.is_on().then_some(self.membership.terms.settings),
             set: self.master_state().map(|master_state| master_state.set.clone()),
             site: if self.settings.is_on() || self.is_on() { self.site } else { Site::NONE },
             serving_site: self.serving_site(),
@@ -459,6 +490,10 @@ impl Member {
             wish: self.wish(),
             hands_over: self.hands_over_until.is_some()
                 && !self.master_state().is_some_and(MasterState::is_joining),
+            successor: self.named_successor().cloned(),
+            is_automatic: self.settings.is_automatic,
+            may_join: self.priority > 0,
+            is_damaged: self.is_damaged,
             awaits_restore: self.provenance == Provenance::Restored,
             has_rebooted: self.has_rebooted(),
             sickness: self.sickness,

@@ -71,6 +71,10 @@ pub enum Mistake {
     AdmitsStandby,
     /// Rule 14: a master outside of the serving site makes no room in its set for a successor there.
     StaysAtFormerSite,
+    /// Rule 15: a restarted member of an automatic set starts like a node without a set.
+    ForgetsAutomaticSet,
+    /// Rule 15: a member of an automatic set leaves it for any master that it would have to refuse.
+    LeavesForAnyMaster,
     /// A node that moves to another shard keeps the terms and the copy id that it had in the old one.
     KeepsOldShard,
 }

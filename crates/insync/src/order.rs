@@ -5,7 +5,7 @@
 
 use std::fmt;
 
-use crate::{CopyId, LONGEST_ACK_TIMEOUT_MS, Ms, Set, Settings};
+use crate::{CopyId, Ending, LONGEST_ACK_TIMEOUT_MS, Ms, Set, Settings};
 
 /// An order from an elected Sentinel to a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -52,6 +52,8 @@ pub enum Step {
         /// The result of [`Record::lossless_since`](crate::record::Record::lossless_since) for the record before.
         lossless_since: Option<u64>,
     },
+    /// The automatic set is over with this epoch (rule 15). A node takes that in any role.
+    End(Ending),
 }
 
 impl Order {
@@ -69,6 +71,7 @@ impl Order {
         let step = match *rest {
             ["yield"] => Step::Yield,
             ["widen"] => Step::Widen,
+            ["end", why] => Step::End(Ending::parse(why)?),
             ["silent-host", replica] => Step::SilentHost(CopyId::parse(replica)?),
             ["ask", set, ref since @ ..] => Step::Ask(set_of(set)?, since_of(since)?),
             ["tell", set, settings, timeout, hush, ref since @ ..] => Step::Tell {
@@ -93,6 +96,7 @@ impl fmt::Display for Order {
         match &self.step {
             Step::Yield => f.write_str("yield"),
             Step::Widen => f.write_str("widen"),
+            Step::End(why) => write!(f, "end {}", why.word()),
             Step::SilentHost(replica) => write!(f, "silent-host {replica}"),
             Step::Ask(set, lossless_since) => {
                 write!(f, "ask {set}")?;

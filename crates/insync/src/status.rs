@@ -61,6 +61,8 @@ pub struct Status {
     pub promised: u64,
     /// `insync_lossless_since`: the epoch since which the node knows of no lost write, or 0.
     pub lossless_since: u64,
+    /// `insync_settings`: the settings of that record, while it is in force.
+    pub settings: Option<Settings>,
     /// `insync_set`: the in-sync set, on a master that serves or is stalled.
     pub set: Option<Set>,
     /// `insync_site`: the node's site, if it has one and is meant for a set.
@@ -76,6 +78,14 @@ pub struct Status {
     pub wish: Option<Wish>,
     /// `master_handover:wanted`: the master asks for a coordinated failover, with or without an in-sync set.
     pub hands_over: bool,
+    /// `master_handover_to`: the address of the replica that an operator has named for that failover.
+    pub successor: Option<String>,
+    /// `insync_auto:wanted`: as a master, the node takes an automatic set.
+    pub is_automatic: bool,
+    /// `insync_join:allowed`: by its program and its directives, the node may join an automatic set as a replica.
+    pub may_join: bool,
+    /// `insync_files:damaged`: the node has loaded only the sound part of its files.
+    pub is_damaged: bool,
     /// `insync_restore:waiting`: an operator has chosen this master's data, and no record has named it since.
     pub awaits_restore: bool,
     /// `insync_reboot:unconfirmed`: the node's host has rebooted, and only its disk vouches for its copy.
@@ -104,6 +114,7 @@ impl Status {
             data_epoch: number("insync_data_epoch")?,
             promised: number("insync_promised")?,
             lossless_since: number("insync_lossless_since")?,
+            settings: field("insync_settings").and_then(Settings::parse),
             set: field("insync_set").and_then(Set::parse),
             site: field("insync_site").and_then(Site::parse).unwrap_or_default(),
             serving_site: field("insync_serving_site").and_then(Site::parse).unwrap_or_default(),
@@ -111,6 +122,10 @@ impl Status {
             unacknowledged_bytes: number("insync_unacknowledged_bytes")?,
             wish: wish(),
             hands_over: field("master_handover") == Some("wanted"),
+            successor: field("master_handover_to").map(String::from),
+            is_automatic: field("insync_auto") == Some("wanted"),
+            may_join: field("insync_join") == Some("allowed"),
+            is_damaged: field("insync_files") == Some("damaged"),
             awaits_restore: field("insync_restore") == Some("waiting"),
             has_rebooted: field("insync_reboot") == Some("unconfirmed"),
             sickness: field("sickness").map(Sickness::parse),
@@ -127,6 +142,9 @@ impl fmt::Display for Status {
             // A Sentinel of release 0.5 puts `lossless_since` into its orders only if it finds both lines.
             write!(f, "insync_lossless_since:{}\r\ninsync_ask:lossless\r\n", self.lossless_since)?;
         }
+        if let Some(settings) = self.settings {
+            write!(f, "insync_settings:{settings}\r\n")?;
+        }
         if let Some(set) = &self.set {
             write!(f, "insync_set:{set}\r\ninsync_replicas:{}\r\n", set.replicas())?;
             write!(f, "insync_unacknowledged_bytes:{}\r\n", self.unacknowledged_bytes)?;
@@ -142,14 +160,19 @@ impl fmt::Display for Status {
         if let Some(Wish { set, settings }) = &self.wish {
             write!(f, "insync_wanted:{set}\r\ninsync_wanted_settings:{settings}\r\n")?;
         }
-        if self.awaits_restore {
-            f.write_str("insync_restore:waiting\r\n")?;
+        let flags = [
+            (self.is_automatic, "insync_auto:wanted"),
+            (self.may_join, "insync_join:allowed"),
+            (self.is_damaged, "insync_files:damaged"),
+            (self.awaits_restore, "insync_restore:waiting"),
+            (self.has_rebooted, "insync_reboot:unconfirmed"),
+            (self.hands_over, "master_handover:wanted"),
+        ];
+        for (_, line) in flags.iter().filter(|(is_set, _)| *is_set) {
+            write!(f, "{line}\r\n")?;
         }
-        if self.has_rebooted {
-            f.write_str("insync_reboot:unconfirmed\r\n")?;
-        }
-        if self.hands_over {
-            f.write_str("master_handover:wanted\r\n")?;
+        if let Some(successor) = &self.successor {
+            write!(f, "master_handover_to:{successor}\r\n")?;
         }
         self.sickness.iter().try_for_each(|sickness| write!(f, "sickness:{}\r\n", sickness.word()))
     }

@@ -15,7 +15,7 @@ const A: CopyId = CopyId(0xa);
 const B: CopyId = CopyId(0xb);
 const C: CopyId = CopyId(0xc);
 const T: Ms = 400;
-const ONE: Settings = Settings { target: 1, min: 0, max_unacknowledged_ms: 0, serving: crate::Site::NONE };
+const ONE: Settings = Settings { is_automatic: false, ..Settings::AUTOMATIC };
 
 fn set(copies: &[CopyId]) -> Set {
     copies.iter().copied().collect()

@@ -72,8 +72,8 @@ impl fmt::Display for Set {
     }
 }
 
-/// The values of the in-sync directives, written in this order and separated by commas. The site is left out if there is none,
-/// since versions before 0.5.0 cannot read it.
+/// The values of the in-sync directives, written in this order and separated by commas. The site is left out if there is none.
+/// An automatic set has `auto` in place of its target, so no program takes it for a set that somebody has asked for.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Settings {
     /// `target-sync-replicas`.
@@ -84,11 +84,22 @@ pub struct Settings {
     pub max_unacknowledged_ms: u32,
     /// `serving-site`.
     pub serving: Site,
+    /// The settings are [`Settings::AUTO`] or [`Settings::AUTOMATIC`].
+    pub is_automatic: bool,
 }
 
 impl Settings {
+    /// The directives of a node with `target-sync-replicas auto`. They are off, so the node waits for no first record.
+    pub const AUTO: Settings =
+        Settings { target: 0, min: 0, max_unacknowledged_ms: 0, serving: Site::NONE, is_automatic: true };
+    /// The settings in the records of an automatic set.
+    pub const AUTOMATIC: Settings = Settings { target: 1, ..Settings::AUTO };
+
     /// Parses the in-sync settings, if they are within their limits.
     pub fn parse(word: &str) -> Option<Settings> {
+        if word == AUTOMATIC_WORD {
+            return Some(Settings::AUTOMATIC);
+        }
         let mut parts = word.splitn(4, ',');
         let mut up_to = |most: u32| parts.next()?.parse().ok().filter(|number| *number <= most);
         let settings = Settings {
@@ -98,6 +109,7 @@ impl Settings {
             serving: parts
                 .next()
                 .map_or(Some(Site::NONE), |name| Site::parse(name).filter(Site::is_named))?,
+            is_automatic: false,
         };
         (settings.min <= settings.replicas()).then_some(settings)
     }
@@ -117,6 +129,12 @@ impl Settings {
         self.is_on() && self.max_unacknowledged_ms == 0
     }
 
+    /// The directives of a node that asks for a record with these settings.
+    #[must_use]
+    pub fn as_directives(self) -> Settings {
+        if self.is_automatic { Settings::AUTO } else { self }
+    }
+
     /// The settings after a person has accepted a loss on a node at `site`. If one site serves, that is this node's from now on.
     #[must_use]
     pub fn served_from(self, site: Site) -> Settings {
@@ -124,8 +142,13 @@ impl Settings {
     }
 }
 
+const AUTOMATIC_WORD: &str = "auto,0,0";
+
 impl fmt::Display for Settings {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if *self == Settings::AUTOMATIC {
+            return f.write_str(AUTOMATIC_WORD);
+        }
         write!(f, "{},{},{}", self.target, self.min, self.max_unacknowledged_ms)?;
         if self.serving.is_named() { write!(f, ",{}", self.serving) } else { Ok(()) }
     }
@@ -226,12 +249,15 @@ pub struct Receipt {
     pub zone: Zone,
     /// The [digest](Site::digest) of the replica's site.
     pub site: Zone,
+    /// The replica's `replica-priority`.
+    pub priority: u32,
 }
 
 impl Receipt {
     /// The receipt of a healthy replica without a zone.
     pub fn new(copy: CopyId, offset: u64) -> Receipt {
-        Receipt { copy, offset, is_sick: false, zone: Zone::default(), site: Zone::default() }
+        let (zone, site) = Default::default();
+        Receipt { copy, offset, is_sick: false, zone, site, priority: crate::USUAL_PRIORITY }
     }
 
     /// Parses a replica's acknowledgement, `<copy>:<offset>`.

@@ -4,7 +4,7 @@
 //! replica → master   REPLCONF capa eof capa psync2 capa insync
 //! master → replica   +OK <terms>                                 unless a Redis is among its own masters
 //! in the stream      REPLCONF GETACK <terms> LEASE <ms>          a beat, with VOUCHED <offset> once there is one
-//! replica → master   REPLCONF ACK <offset> COPY <receipt>        after each turn, with SICK 1, ZONE <zone> and SITE <site> if it has these
+//! replica → master   REPLCONF ACK <offset> COPY <receipt>        after each turn, with SICK 1, ZONE <zone>, SITE <site> and PRIORITY <n> if it has these
 //! ```
 //!
 //! `SITE` is left out if it equals `ZONE`. A replica with a site also says `capa site:<name>`, since it sends no receipt during a
@@ -35,6 +35,7 @@ pub fn receipt_in(options: &[&[u8]]) -> Option<Receipt> {
         is_sick: values(options, "sick").any(|value| value == "1"),
         zone,
         site: values(options, "site").find_map(Zone::parse).unwrap_or(zone),
+        priority: values(options, "priority").find_map(|word| word.parse().ok()).unwrap_or(receipt.priority),
         ..receipt
     })
 }
@@ -104,6 +105,14 @@ impl Feed {
         }
     }
 
+    /// The address of the replica at this host and port, if that may join the set.
+    pub fn joinable_at(&self, host: &str, port: u16) -> Option<String> {
+        let mut replicas = self.replicas.values().filter(|replica| replica.receipt.is_some());
+        replicas
+            .find(|it| it.options.listening_port == i64::from(port) && it.ip().eq_ignore_ascii_case(host))
+            .map(|it| it.name())
+    }
+
     /// Each replica, and whether it is a spare: replies wait for another replica, and not for this one.
     pub fn spares(&self) -> impl Iterator<Item = (ReplicaId, bool)> {
         let set = self.insync.status().set.filter(|set| self.insync.replies_wait() && set.replicas() > 0);
@@ -135,9 +144,12 @@ impl Feed {
 }
 
 impl ReplicaLink {
-    /// Refuses to sync from a master that may know only an older in-sync record than we do. Returns whether the attempt
-    /// ends for that reason.
-    pub(super) fn refuses_master(&mut self, now_ms: u64, insync: &mut Member) -> bool {
+    /// Refuses to sync from a master that may know only an older in-sync record than we do, and that `is_unrelated` if it shares
+    /// no history with us. Returns whether the attempt ends for that reason.
+    pub(super) fn refuses_master(&mut self, now_ms: u64, insync: &mut Member, is_unrelated: bool) -> bool {
+        if let Some(Ok(_)) = self.greeting {
+            insync.leave_for(self.introduction.is_none(), is_unrelated);
+        }
         let ours = insync.terms().epoch;
         let way_out = match insync.terms().shard {
             0 => {

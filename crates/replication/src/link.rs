@@ -452,6 +452,9 @@ impl ReplicaLink {
                 words.extend(zone.iter().flat_map(|zone| [b"ZONE", zone.as_bytes()]));
                 let site = applied.receipt.filter(|it| it.site != it.zone).map(|it| it.site.to_string());
                 words.extend(site.iter().flat_map(|site| [b"SITE", site.as_bytes()]));
+                let priority = applied.receipt.filter(|it| it.priority != redoubt_insync::USUAL_PRIORITY);
+                let priority = priority.map(|it| it.priority.to_string());
+                words.extend(priority.iter().flat_map(|priority| [b"PRIORITY", priority.as_bytes()]));
                 if applied.may_differ {
                     words.extend([b"DIFFERS" as &[u8], b"1"]);
                 }

@@ -75,11 +75,16 @@ impl Replication {
             _ => return false,
         };
         // The terms of a foreign node's set would make this replica refuse its own master, and end its hold.
-        if is_greeted
-            && !self.is_refused_as_foreign(tenure)
-            && self.link.as_mut().is_some_and(|link| link.refuses_master(now_ms, &mut self.feed.insync))
-        {
-            return true;
+        if is_greeted && !self.is_refused_as_foreign(tenure) {
+            let is_unrelated =
+                self.link().is_some_and(|link| self.facts(link, tenure).0.overlap == Overlap::Unrelated);
+            if self
+                .link
+                .as_mut()
+                .is_some_and(|link| link.refuses_master(now_ms, &mut self.feed.insync, is_unrelated))
+            {
+                return true;
+            }
         }
         self.meet(now_ms, tenure)
     }

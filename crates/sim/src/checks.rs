@@ -13,7 +13,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use redoubt_insync::Order;
+use redoubt_insync::{Ending, Order};
 use redoubt_sentinel::core::StateLine;
 use redoubt_sentinel::core::value::Value;
 
@@ -60,6 +60,8 @@ pub enum Rule {
     Service,
     /// After a power cut the Sentinels wait for all nodes of the record, and go on with the fullest copy.
     Fullest,
+    /// No fault ends an automatic set.
+    Lasts,
     /// Lost volumes found no second deployment while a node has data, or a Sentinel its record.
     OneDeployment,
     /// The master leaves a host that cannot hold the virtual IP in time, and moves no more often than that needs.
@@ -161,6 +163,8 @@ impl World {
         let client = self.command(s, &[&["SENTINEL", "FAILOVER", &name], words].concat());
         if self.replies.remove(&client).is_none_or(|reply| reply.error_text().is_some()) {
             self.checks.seen[s][m].asked_for = before;
+        } else {
+            self.acts.reasons.push(Ending::Failover);
         }
     }
 
@@ -453,7 +457,7 @@ impl World {
         // An election may be followed at once by the end of the failover, which then had no effect.
         let Some(epoch) = brain.and_then(|b| b.failover_epoch(&format!("m{m}"))) else { return };
         let seen = &mut self.checks.seen[s][m];
-        let asked_for = seen.asked_for;
+        let asked_for = seen.asked_for || self.acts.owe_failover();
         seen.leads_in = Some(epoch);
         if self.plan.lets_minority_elect {
             return;

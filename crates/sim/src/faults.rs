@@ -257,8 +257,7 @@ impl Nemesis {
             }
             5 if world.sentinels[s].life == Life::Running => {
                 world.crash_sentinel(s);
-                let span = self.span(1, 40);
-                self.later(world, span, Cure::StartSentinel(s));
+                self.start_sentinel_later(world, s);
             }
             _ => {}
         }
@@ -316,6 +315,11 @@ impl Nemesis {
             }
             Cure::StartNode(_) | Cure::CutStartShort(_) | Cure::StartSentinel(_) => {}
         }
+    }
+
+    pub(super) fn start_sentinel_later(&mut self, world: &World, s: usize) {
+        let span = self.span(1, 40);
+        self.later(world, span, Cure::StartSentinel(s));
     }
 
     fn later(&mut self, world: &World, span: Us, cure: Cure) {
@@ -427,8 +431,7 @@ impl Nemesis {
         match self.rng.random_range(0..10) {
             0..2 => {
                 world.crash_sentinel(s);
-                let span = self.span(1, 40);
-                self.later(world, span, Cure::StartSentinel(s));
+                self.start_sentinel_later(world, s);
             }
             2..6 => {
                 let after = self.rng.random_range(0..4);

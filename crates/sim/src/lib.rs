@@ -14,6 +14,7 @@
 //! agree within `Plan::agreement_bound`, which follows from their settings. With an in-sync set, all replies must fit one history.
 
 pub mod agents;
+mod automatic;
 mod bad_disks;
 pub mod brain;
 pub mod campaign;

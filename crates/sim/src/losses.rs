@@ -2,7 +2,7 @@
 //!
 //! A record whose master was not in the set gives up the writes that its copy lacks. Without a person's word the Sentinels
 //! may write one only if every node of a record that may be the newest still has its file, and none of those files has
-//! more of what clients know. The promise begins anew when such a record is told.
+//! more of what clients know. For an automatic set, whatever those nodes have left counts. The promise begins anew when such a record is told.
 
 use redoubt_insync::record::has_leapt;
 use redoubt_sentinel::core::insync::Record;
@@ -58,11 +58,15 @@ impl World {
         }
         let justifies =
             |set: Vec<usize>| set.into_iter().all(|n| self.known_part(n) <= self.known_part(chosen));
-        if !bases.into_iter().filter_map(|base| self.files_of(base)).any(justifies) {
+        if bases.iter().filter_map(|base| self.files_of(base)).any(justifies) {
+            return Some(Exception::PowerCut);
+        }
+        let nodes_of = |base: &&Record| base.holders().map(|it| self.records.holders[&it.copy]).collect();
+        if !bases.iter().filter(|base| base.settings.is_automatic).map(nodes_of).any(justifies) {
             let text = format!("{} goes on, and another file may have more", self.node_name(chosen));
             self.violated(Rule::Fullest, text);
         }
-        Some(Exception::PowerCut)
+        Some(Exception::NoCopy)
     }
 
     /// Lets the promise begin anew if node `n` has just been told a record that may lose writes, or one that follows from it.
@@ -95,7 +99,9 @@ impl World {
     /// Whether no copy of the in-sync set is left, and the Sentinels may not go on by themselves.
     fn needs_rescue(&self) -> bool {
         let is_stuck = |record: &Record| {
-            self.members_of(record).is_empty() && !(self.plan.recovers && self.files_of(record).is_some())
+            let recovers =
+                self.plan.is_automatic() || (self.plan.recovers && self.files_of(record).is_some());
+            self.members_of(record).is_empty() && !recovers
         };
         // The newest record may have been only in a file that is lost.
         let kept =

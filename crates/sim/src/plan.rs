@@ -43,11 +43,13 @@ pub enum Scenario {
     SilentHosts,
     /// A storm against two sites, with switches, a line that breaks, and a takeover
     Sites,
+    /// A storm against default settings, with an operator whose commands may end the automatic set
+    Automatic,
 }
 
 impl Scenario {
     /// All scenarios.
-    pub const ALL: [Scenario; 10] = [
+    pub const ALL: [Scenario; 11] = [
         Scenario::Storm,
         Scenario::Mixed,
         Scenario::Outage,
@@ -58,6 +60,7 @@ impl Scenario {
         Scenario::BadDisks,
         Scenario::SilentHosts,
         Scenario::Sites,
+        Scenario::Automatic,
     ];
 
     /// The story that a run of this scenario tells.
@@ -231,6 +234,24 @@ impl Plan {
             let (nodes, rounds) = (*pick(&mut rng, &[4, 6]), plan.rounds / 4);
             return Plan { replicas: nodes - 1, rounds, ..plan.on_two_sites(line) };
         }
+        if scenario == Scenario::Automatic {
+            let plan = Plan::draw(seed, Scenario::InSync);
+            return Plan {
+                insync: Some(Settings::AUTO),
+                persistence: *pick(
+                    &mut rng,
+                    &[plan.persistence, Persistence::EverySecond, Persistence::Snapshots],
+                ),
+                down_on_silent_host_ms: if seed % 4 == 1 { (plan.down_after_ms / 4).max(100) } else { 0 },
+                recovers: true,
+                syncs_alone: true,
+                min_zones: 1,
+                rounds: 2 + plan.rounds / 12,
+                quorum: plan.quorum.min(3),
+                sentinels: plan.sentinels.into_iter().take(5).collect(),
+                ..plan
+            };
+        }
         let outage = scenario == Scenario::Outage;
         let mixed = scenario == Scenario::Mixed || (outage && rng.random_ratio(1, 4));
         let count = if rng.random_ratio(2, 3) { 3 } else { rng.random_range(4..=9) };
@@ -345,6 +366,11 @@ impl Plan {
     /// The zone of node `n`, if there are zones.
     pub fn zone_of(&self, n: usize) -> Option<usize> {
         n.checked_rem(self.zones)
+    }
+
+    /// Whether the nodes have `target-sync-replicas auto`.
+    pub fn is_automatic(&self) -> bool {
+        self.insync == Some(Settings::AUTO)
     }
 
     /// How many nodes there are.

@@ -148,6 +148,7 @@ impl World {
                     self.records.losses.insert(record.epoch, why);
                 }
                 self.check_site(&record);
+                self.check_lasting(&record);
             }
         }
         self.check_members();
@@ -202,7 +203,7 @@ impl World {
             && self.spans_zones(n);
         let writes = self.now < self.service.written_at + 2 * (SECOND + self.plan.down_after_ms * MS);
         let is_calm = status.wish.is_none() && self.servers.iter().all(|server| server.restarts_at.is_none());
-        if (is_whole || status.state == State::Off) && writes && is_calm {
+        if (is_whole || (status.state == State::Off && !self.plan.is_automatic())) && writes && is_calm {
             return Ok(());
         }
         Err(format!(

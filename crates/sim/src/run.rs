@@ -85,6 +85,9 @@ fn story(world: &mut World, scenario: Scenario) -> Us {
     if scenario == Scenario::Sites {
         return super::sites::story(world);
     }
+    if scenario == Scenario::Automatic {
+        return super::automatic::story(world);
+    }
     if scenario == Scenario::BadDisks {
         return super::bad_disks::story(world);
     }

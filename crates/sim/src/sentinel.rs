@@ -177,14 +177,14 @@ impl World {
             lines.push(format!("sentinel down-after-milliseconds m{m} {}", plan.down_after_ms));
             lines.push(format!("sentinel failover-timeout m{m} {}", plan.failover_timeout_ms));
             lines.push(format!("sentinel parallel-syncs m{m} {}", plan.parallel_syncs));
-            if plan.down_on_refused_ms > 0 && self.sentinels[s].kind == Kind::Redoubt {
+            // Without a set, only a stated limit for refusals has an effect.
+            if self.sentinels[s].kind == Kind::Redoubt
+                && (plan.insync.is_some() || plan.down_on_refused_ms > 0)
+            {
+                let recovers = if plan.recovers { "yes" } else { "no" };
                 lines.push(format!("sentinel down-on-refused m{m} {}", plan.down_on_refused_ms));
-            }
-            if plan.down_on_silent_host_ms > 0 {
                 lines.push(format!("sentinel down-on-silent-host m{m} {}", plan.down_on_silent_host_ms));
-            }
-            if plan.recovers {
-                lines.push(format!("sentinel recover-after-power-cut m{m} yes"));
+                lines.push(format!("sentinel recover-after-power-cut m{m} {recovers}"));
             }
             if plan.introduced {
                 let replicas = m * (plan.replicas + 1) + 1..(m + 1) * (plan.replicas + 1);
@@ -338,7 +338,7 @@ impl World {
 
     /// Carries out a Sentinel's outputs. A reply unblocks its client's next command, of which there may be many; the
     /// same loop carries out their outputs.
-    fn drain(&mut self, s: usize) {
+    pub(super) fn drain(&mut self, s: usize) {
         if std::mem::replace(&mut self.sentinels[s].draining, true) {
             return;
         }
@@ -370,8 +370,8 @@ impl World {
                         self.trace(|w| format!("{} logs: {text}", w.sentinel_name(s)));
                     }
                 }
+                Output::Record(event) => self.check_ending(s, &event),
                 Output::SetLogLevel { .. }
-                | Output::Record(_)
                 | Output::ShowHistory { .. }
                 | Output::RunScript { .. }
                 | Output::KillScript { .. }

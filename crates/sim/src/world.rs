@@ -16,6 +16,7 @@ use redoubt_simnode::{Node, Promise};
 use redoubt_wire::resp::reply::Protocol;
 use redoubt_wire::resp::value::Value;
 
+use super::automatic::Acts;
 use super::checks::{Checks, Rule, Violation};
 use super::net::{Command, ConnKey, Conns, Host, Way};
 use super::node::{Life, Server, Service};
@@ -71,6 +72,7 @@ pub struct World {
     pub promise: Promise,
     pub service: Service,
     pub records: Records,
+    pub(super) acts: Acts,
     /// The Sentinels.
     pub sentinels: Vec<Sentinel>,
     /// Which routes are open. Call [`World::routes_changed`] after a change.
@@ -128,6 +130,7 @@ impl World {
             servers: Vec::new(),
             service: Service::default(),
             records: Records::default(),
+            acts: Acts::default(),
             promise: Promise::default(),
             routes: Routes::default(),
             rejecting: Vec::new(),

@@ -69,6 +69,7 @@ impl Node {
             0 => Reply::new(request, &self.data, terms, self.member().is_serving()),
             _ => Reply::new(request.without_freshness(), &self.outgrown(bound_ms.into()), terms, true),
         };
+        let reply = if self.config.insync.is_automatic && terms.epoch == 0 { reply.unaware() } else { reply };
         let member = &mut self.repl.feed.insync;
         let seen = if kind == Kind::PlainRead {
             self.waiting.changed_at.get(&key).copied().unwrap_or(0)

@@ -209,6 +209,7 @@ impl Disk {
         Evidence {
             directives: start::Directives {
                 asks_for_set: config.insync.is_on(),
+                is_automatic: config.insync.is_automatic,
                 cuts_torn_end: true,
                 keeps_nothing: false,
             },

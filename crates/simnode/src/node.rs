@@ -262,6 +262,19 @@ impl Node {
         self.settle(now);
     }
 
+    /// A person's REPLICAOF NO ONE, which ends an automatic set on a node that is not its serving master. Returns whether it has.
+    pub fn take_over(&mut self, now: Us) -> bool {
+        let (end, is_master) = (self.offset(), self.is_master());
+        let member = &mut self.repl.feed.insync;
+        let ends_set = !member.is_free_to_promote(is_master) && member.may_take_over();
+        if ends_set && !self.repl.is_starting() {
+            self.repl.feed.insync.take_over(end);
+            self.promote(now);
+            return true;
+        }
+        false
+    }
+
     /// Carries out the order of an in-sync set's leader.
     ///
     /// # Errors
@@ -273,10 +286,10 @@ impl Node {
         }
         let (now_ms, end) = (self.now_ms(), self.offset());
         self.repl.feed.insync.obey(now_ms, end, order)?;
-        if let Step::Tell { .. } = order.step {
-            self.repl.feed.confirm("it was told its in-sync set");
-        } else {
-            self.repl.promote(now_ms);
+        match order.step {
+            Step::Tell { .. } => self.repl.feed.confirm("it was told its in-sync set"),
+            Step::End(_) => {}
+            _ => _ = self.repl.promote(now_ms),
         }
         Ok(())
     }
@@ -323,11 +336,12 @@ impl Node {
         if !self.is_running {
             return;
         }
+        self.repl.feed.insync.set_priority(self.config.priority);
         self.carry_out_replication();
         if !self.is_loading_files() {
             self.settle_member();
         }
-        let receipt = self.member().receipt(self.offset()).filter(|_| self.config.priority > 0);
+        let receipt = self.member().receipt(self.offset());
         let committed = self.committed_offset().unwrap_or(u64::MAX);
         self.repl.set_receipt(receipt.map(|it| Receipt { offset: it.offset.min(committed), ..it }));
         self.carry_out_link();

@@ -23,8 +23,10 @@ pub enum Exception {
     LyingDisk,
     /// A person has accepted a loss, had a standby take over, or restored a backup.
     AcceptedLoss,
-    /// The set was turned off.
+    /// The set was turned off, or an operator has ended an automatic one.
     NoSet,
+    /// An automatic set has gone on by itself after all its members lost their copies, and not only their power.
+    NoCopy,
 }
 
 /// The kind of a client's request.
@@ -84,17 +86,23 @@ pub struct Reply {
     /// The terms that the node knew, and whether it served a set under them.
     terms: Terms,
     has_set: bool,
+    /// The node takes an automatic set, and has never heard of one or has lost its folder.
+    is_unaware: bool,
     outcome: Outcome,
 }
 
 impl Reply {
     pub(crate) fn new(request: Request, data: &Data, terms: Terms, has_set: bool) -> Reply {
         let (value, changes) = (data.value(request.key), data.changes.clone());
-        Reply { request, value, changes, terms, has_set, outcome: Outcome::Sent }
+        Reply { request, value, changes, terms, has_set, is_unaware: false, outcome: Outcome::Sent }
     }
 
     pub(crate) fn with(self, outcome: Outcome) -> Reply {
         Reply { outcome, ..self }
+    }
+
+    pub(crate) fn unaware(self) -> Reply {
+        Reply { is_unaware: true, ..self }
     }
 
     pub(crate) fn is_pop(&self) -> bool {
@@ -184,7 +192,7 @@ impl Promise {
         let is_promised = match reply.has_set {
             true => self.void_below.get(&terms.shard).is_none_or(|below| terms.epoch >= *below),
             // A node that serves without its set still answers the clients of that set.
-            false => known.value.is_some(),
+            false => known.value.is_some() && !reply.is_unaware,
         };
         if self.is_over || !is_promised || *outcome == Outcome::Unknown {
             return Ok(());
@@ -239,6 +247,15 @@ impl Promise {
             }
         }
         Ok(())
+    }
+
+    /// Lets a promise that was over hold again, for what clients are told from now on.
+    pub fn resume(&mut self) {
+        self.exceptions.push(Exception::NoSet);
+        self.is_over = false;
+        for known in self.keys.values_mut() {
+            *known = Known { value: None, round: known.round + 1, accepted: known.accepted + 1 };
+        }
     }
 
     /// Lets the promise for `keys` begin anew, since a master with these `data` was told a record with these `terms`. The
@@ -338,11 +355,18 @@ mod tests {
     #[test]
     fn each_exception_is_a_row_of_the_manuals_table_of_losses() {
         let manual = include_str!("../../../docs/concepts.md");
-        for why in [Exception::PowerCut, Exception::LyingDisk, Exception::AcceptedLoss, Exception::NoSet] {
+        for why in [
+            Exception::PowerCut,
+            Exception::LyingDisk,
+            Exception::AcceptedLoss,
+            Exception::NoSet,
+            Exception::NoCopy,
+        ] {
             let row = match why {
                 Exception::PowerCut => "| All hosts of the in-sync set lose their power",
                 Exception::LyingDisk => "| A host loses its power, and its disk loses writes",
                 Exception::AcceptedLoss => "| You accept a loss",
+                Exception::NoCopy => "| All nodes of an automatic set restart without their data",
                 Exception::NoSet => "| You turn the in-sync set off",
             };
             assert!(manual.contains(row), "{why:?}");

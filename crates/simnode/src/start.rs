@@ -145,6 +145,9 @@ impl Node {
         let copy = repl.feed.insync.copy();
         repl.feed.insync = Member::new(now_ms, copy, found.is_master, config.insync, found.terms());
         repl.feed.insync.set_zone(&config.zone, config.min_zones);
+        if found.memory == start::File::Damaged {
+            repl.feed.insync.doubt_membership();
+        }
         if found.is_restore {
             repl.declare_restore();
         }

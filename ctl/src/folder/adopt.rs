@@ -112,6 +112,8 @@ fn blueprint_of(hosts: Vec<Host>, own: &Files, known: &[String]) -> Result<Bluep
     let name = ctl.value("master-name").unwrap_or_default();
     let of_master = |option| sentinel.value(Key::sentinel(option, &name));
     let milliseconds = |option| of_master(option)?.parse::<u64>().ok().filter(|ms| *ms > 0);
+    let heeds_refusals =
+        |ms: Option<String>| ms.and_then(|ms| ms.parse().ok()).map_or(in_sync, |ms: u64| ms > 0);
     let virtual_ip = of_master("vip").and_then(|ip| VirtualIp::parse(&ip, agent.value("interface")).ok());
     let note = own[&files::node(*first)].split_once(super::texts::REPLICAS_NOTE);
     let replicas = note.and_then(|(_, rest)| rest.split('.').next()?.parse().ok());
@@ -124,7 +126,7 @@ fn blueprint_of(hosts: Vec<Host>, own: &Files, known: &[String]) -> Result<Bluep
             master_name: name.clone(),
             trust_secret: sentinel.value("sentinel trust-secret"),
             in_sync,
-            down_on_refused: milliseconds("down-on-refused").is_some(),
+            down_on_refused: heeds_refusals(of_master("down-on-refused")),
             virtual_ip,
         }),
     };
@@ -166,7 +168,7 @@ fn blueprint_of(hosts: Vec<Host>, own: &Files, known: &[String]) -> Result<Bluep
         sentinels,
         cluster: is_cluster.then(|| Cluster {
             in_sync,
-            down_on_refused: number(node, "cluster-down-on-refused").is_some(),
+            down_on_refused: heeds_refusals(node.value("cluster-down-on-refused")),
             one_shard: ports.len() == 1 && replicas.is_none(),
             replicas,
         }),

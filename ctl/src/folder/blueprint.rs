@@ -7,6 +7,7 @@ use std::net::{IpAddr, SocketAddr};
 use super::Result;
 use super::sites::Sites;
 use redoubt_admin::terminal::joined;
+use redoubt_insync::{DOWN_ON_REFUSED_MS, DOWN_ON_SILENT_HOST_MS};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 /// With fewer hosts, the loss of one leaves no majority.
@@ -223,8 +224,17 @@ impl Blueprint {
             |host| self.hosts_beside(host).any(|other| self.zone_of(other) != self.zone_of(host));
         let has_zones =
             if self.has_sites() { self.hosts.iter().any(spans_zones) } else { !self.zones.is_empty() };
-        let least_ms = if has_zones { 800 } else { 300 };
+        let least_ms = if has_zones { 800 } else { DOWN_ON_SILENT_HOST_MS };
         self.has_set().then(|| (self.down_after_ms / 10).max(least_ms))
+    }
+
+    /// The value of `down-on-refused`, unless the default is right. That is on with an in-sync set, and otherwise off.
+    pub fn refused_ms(&self) -> Option<u64> {
+        let is_on = match &self.sentinels {
+            Some(sentinels) => sentinels.down_on_refused,
+            None => self.cluster.unwrap_or_default().down_on_refused,
+        };
+        (is_on != self.has_set()).then_some(if is_on { DOWN_ON_REFUSED_MS } else { 0 })
     }
 
     pub fn is_one_shard(&self) -> bool {

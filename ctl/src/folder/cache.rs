@@ -9,7 +9,7 @@ pub fn is_cache(value_of: impl Fn(&str) -> Option<String>) -> bool {
     word("maxmemory-policy").starts_with("allkeys-")
         && value_of("save").is_some_and(|points| points.is_empty())
         && word("appendonly") != "yes"
-        && matches!(&*word("target-sync-replicas"), "" | "0")
+        && matches!(&*word("target-sync-replicas"), "" | "0" | "auto")
 }
 
 impl Settings {

@@ -13,13 +13,9 @@ use super::sites::{READS_WHEN_DOWN, SERVING_SITE};
 pub const SYNCS_ALWAYS: &str = "A power cut costs this node no acknowledged write (docs/backups.md).";
 
 const TLS_FOLDER: &str = "/etc/redoubt/tls";
-/// The time after which a master's host that refuses connections counts as down. systemd restarts a node after a second at least.
-const DOWN_ON_REFUSED_MS: u64 = 50;
 const SILENT_HOST: &str = "A node is replaced once its whole host has answered nothing for so many milliseconds (docs/dead-hosts.md).";
 /// From version 8 on, libraries expect the modules for search and JSON, which Redoubt does not have.
 const REPORTED_VERSION: &str = "7.4.0";
-const RECOVERS: &str =
-    "After a power cut of all hosts, service returns by itself with the fullest copy (docs/in-sync.md).";
 /// No directive has the number of a master's replicas, so `rebuild` reads it after these words.
 pub const REPLICAS_NOTE: &str = "The cluster began with --replicas ";
 
@@ -284,27 +280,22 @@ impl Writer<'_> {
                 "A killed node proves from this folder that its append-only file lacks nothing (docs/in-sync.md).",
                 [format!("runtime-dir /run/redoubt/node-{port}")],
             );
-            text.add(
-                "A master without an in-sync replica has each write on disk before it replies (docs/in-sync.md).",
-                ["sync-when-alone yes"],
-            );
-            if blueprint.sentinels.is_none() {
-                text.add(RECOVERS, ["recover-after-power-cut yes"]);
-            }
         }
         if blueprint.sentinels.is_none() {
             let timeout = format!("cluster-node-timeout {}", blueprint.down_after_ms);
-            let refused = format!("cluster-down-on-refused {DOWN_ON_REFUSED_MS}");
+            let refused = blueprint.refused_ms().map(|ms| format!("cluster-down-on-refused {ms}"));
             let lines = ["cluster-enabled yes", &timeout]
                 .into_iter()
-                .chain(blueprint.cluster.unwrap_or_default().down_on_refused.then_some(&*refused))
+                .chain(refused.as_deref())
                 .chain(blueprint.tls.then_some("tls-cluster yes"));
             let note = joined(blueprint.replicas().map(|count| format!("{REPLICAS_NOTE}{count}.\n")), "");
             text.add(
                 &format!("{note}A master that hangs for so many milliseconds is replaced (docs/cluster.md)."),
                 lines,
             );
-            if let Some(ms) = blueprint.silent_host_ms() {
+            if let Some(ms) =
+                blueprint.silent_host_ms().filter(|ms| *ms != redoubt_insync::DOWN_ON_SILENT_HOST_MS)
+            {
                 text.add(SILENT_HOST, [format!("cluster-down-on-silent-host {ms}")]);
             }
             if blueprint.has_set() {
@@ -371,14 +362,14 @@ impl Writer<'_> {
         }
         lines.push(format!("sentinel down-after-milliseconds {name} {}", blueprint.down_after_ms));
         lines.push(format!("sentinel failover-timeout {name} {}", (blueprint.down_after_ms * 3).max(30_000)));
-        if sentinels.down_on_refused {
-            lines.push(format!("sentinel down-on-refused {name} {DOWN_ON_REFUSED_MS}"));
-        }
+        lines.extend(blueprint.refused_ms().map(|ms| format!("sentinel down-on-refused {name} {ms}")));
         lines.extend(
             blueprint.virtual_ip_at(self.host).map(|ip| format!("sentinel vip {name} {}", ip.address)),
         );
         text.add("The nodes, and when their master counts as down (docs/concepts.md).", lines);
-        if let Some(ms) = blueprint.silent_host_ms() {
+        if let Some(ms) =
+            blueprint.silent_host_ms().filter(|ms| *ms != redoubt_insync::DOWN_ON_SILENT_HOST_MS)
+        {
             text.add(SILENT_HOST, [format!("sentinel down-on-silent-host {name} {ms}")]);
         }
         if blueprint.is_cache {
@@ -386,9 +377,6 @@ impl Writer<'_> {
                 "In a cache, even an empty replica takes over (docs/hosts.md).",
                 [format!("sentinel promote-any-replica {name} yes")],
             );
-        }
-        if blueprint.has_set() && blueprint.appendonly {
-            text.add(RECOVERS, [format!("sentinel recover-after-power-cut {name} yes")]);
         }
         if let Some(passwords) = &blueprint.passwords {
             let mut lines = vec![

@@ -38,6 +38,9 @@ const DRAINING_MS: u64 = 50;
 /// The TCP keepalive time, after which the kernel finds out that the host of a silent peer is gone.
 const KEEPALIVE_S: u64 = 30;
 
+/// The time that a closed link gets to write what is queued on it.
+const LAST_WRITES: Duration = Duration::from_millis(200);
+
 /// A connection, seen from the state machine's side. Dropping it closes the connection.
 #[derive(Debug)]
 pub(super) struct Link {
@@ -47,6 +50,7 @@ pub(super) struct Link {
     frames: UnboundedSender<Arc<Frame>>,
     backlog: Arc<Backlog>,
     task: JoinHandle<()>,
+    runtime: Handle,
 }
 
 #[derive(Debug, Default)]
@@ -97,7 +101,7 @@ impl Link {
             }
             bus.disconnected(conn);
         });
-        Link { is_tls, host_watch, frames, backlog, task }
+        Link { is_tls, host_watch, frames, backlog, task, runtime: runtime.clone() }
     }
 
     pub fn send(&self, frame: Arc<Frame>) {
@@ -119,7 +123,15 @@ impl Link {
 
 impl Drop for Link {
     fn drop(&mut self) {
-        self.task.abort();
+        if self.waiting() == 0 || self.is_stalled() {
+            return self.task.abort();
+        }
+        // The task ends by itself when it has written the last messages, such as the farewell of a node that is reset.
+        let task = self.task.abort_handle();
+        self.runtime.spawn(async move {
+            tokio::time::sleep(LAST_WRITES).await;
+            task.abort();
+        });
     }
 }
 

@@ -35,7 +35,7 @@ impl Settings {
         let time = |ms: Ms| ms.clamp(*TIMES_MS.start(), *TIMES_MS.end());
         let machine = cluster::Config {
             node_timeout_ms: time(config.cluster_node_timeout_ms),
-            down_on_refused_ms: config.cluster_down_on_refused_ms.into(),
+            down_on_refused_ms: config.cluster_down_on_refused_ms.map(Ms::from),
             down_on_silent_host_ms: config.cluster_down_on_silent_host_ms.into(),
             ping_interval_ms: Some(config.cluster_ping_interval_ms).filter(|ms| *ms > 0).map(time),
             replica_validity_factor: config.cluster_replica_validity_factor.into(),

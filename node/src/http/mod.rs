@@ -119,7 +119,7 @@ mod tests {
         for (wanted, mode, is_ready) in
             [(0, FileMode::Starting, true), (1, FileMode::Starting, false), (1, FileMode::On, true)]
         {
-            engine.settings.config.target_sync_replicas = wanted;
+            engine.settings.config.target_sync_replicas = Some(wanted);
             engine.figures.facts.persistence.file.mode = mode;
             assert_eq!(check_base(engine).is_ok(), is_ready);
         }

@@ -44,7 +44,8 @@ pub(super) fn update(file: &mut SideFile, engine: &Engine) {
     let known = replication.link().is_some() || replication.feed.backlog().is_some();
     // Keep the file while it is unclear whether this node is a master, so that it asks again after a restart.
     let doubted = replication.feed.is_guarded() && file.exists();
-    let wanted = (engine.settings.config.master_rejoin_guard && (known || doubted)).then(|| {
+    let is_guarded = engine.settings.config.guards_rejoin(replication.has_sentinels() || doubted);
+    let wanted = (is_guarded && (known || doubted)).then(|| {
         let role = if engine.is_master() { "master" } else { "replica" };
         let text = format!(
             "# Other nodes know the dataset of this one; see the directive master-rejoin-guard.\nreplid {}\nrole {role}\n",

@@ -23,8 +23,8 @@ pub struct MasterConfig {
     /// The silence after which an instance counts as down.
     pub down_after_ms: Ms,
     /// How long a master's host may refuse connections before the master counts as down; 0: a refusal counts like any
-    /// other silence.
-    pub down_on_refused_ms: Ms,
+    /// other silence. `None` is `auto`, which depends on the in-sync set.
+    pub down_on_refused_ms: Option<Ms>,
     /// How long the kernel of a node's host may answer nothing before the node counts as down; 0: only down-after
     /// applies. It counts only while replies wait for an in-sync set.
     pub down_on_silent_host_ms: Ms,
@@ -65,9 +65,9 @@ impl MasterConfig {
             name: name.to_string(),
             quorum,
             down_after_ms: timers.default_down_after,
-            down_on_refused_ms: 0,
-            down_on_silent_host_ms: 0,
-            recover_after_power_cut: false,
+            down_on_refused_ms: None,
+            down_on_silent_host_ms: redoubt_insync::DOWN_ON_SILENT_HOST_MS,
+            recover_after_power_cut: true,
             promote_any_replica: false,
             failover_timeout_ms: timers.default_failover_timeout,
             failover_paused_until_secs: 0,
@@ -209,6 +209,15 @@ impl Config {
             scripts: Vec::new(),
             executable,
             planted: Planted::default(),
+        }
+    }
+
+    /// Takes a Sentinel's seat and record for a master from a note in its file, unless directives have given them.
+    pub fn take_seat(&mut self, master: &str, id: u64, record: Option<Record>) {
+        if let Some(entry) =
+            self.masters.iter_mut().find(|entry| entry.cfg.name == master && entry.insync_id.is_none())
+        {
+            (entry.insync_id, entry.insync_record) = (Some(id), record);
         }
     }
 

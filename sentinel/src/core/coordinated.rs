@@ -9,6 +9,8 @@
 //! master for down because of it, and ends by itself should the leader die. When the new master
 //! is not there well before its end, the failover is given up and the old master goes on; a promotion that
 //! happened all the same is undone at once, and nobody was told of it.
+//!
+//! A plain SENTINEL FAILOVER takes these steps too. It goes on without them only if the master does not pause.
 
 use super::info::Info;
 use super::link::Pending;
@@ -84,6 +86,11 @@ impl Core {
             return false;
         };
         if due.passed(now, since + self.catch_up_ms(m)) {
+            if let Some(Handover::Pausing(_)) = handover
+                && self.goes_on_without_pause(m, now)
+            {
+                return true;
+            }
             let text = "The replica did not reach the master's offset while writes were paused";
             self.log(Level::Warning, format!("{text}; the master goes on"));
             self.abort_failover(m, "-failover-abort-slave-timeout", now);
@@ -93,7 +100,7 @@ impl Core {
         let (Some(target), Some(replica)) = (self.promoted_target(m), self.masters[m].promoted()) else {
             return false;
         };
-        if replica.may_differ {
+        if replica.may_differ && self.masters[m].failover.as_ref().is_some_and(|f| f.cause.is_coordinated()) {
             let text = format!(
                 "The data of {} may differ from the master's; the master goes on",
                 replica.me.addr.name(false)
@@ -112,12 +119,29 @@ impl Core {
         false
     }
 
+    /// Lets an operator's plain failover go on although the master has not paused its writes. Returns whether it does.
+    fn goes_on_without_pause(&mut self, m: usize, now: Ms) -> bool {
+        let Some(f) = self.masters[m].failover.as_mut().filter(|f| f.cause == Cause::Operator) else {
+            return false;
+        };
+        (f.is_coordinated, f.state_at) = (false, now);
+        self.end_handover(m);
+        self.log(
+            Level::Warning,
+            "The master does not pause its writes, so the failover may lose its last ones".into(),
+        );
+        true
+    }
+
     fn promoted_target(&self, m: usize) -> Option<Target> {
         self.masters[m].failover.as_ref()?.promoted.clone().map(Target::Replica)
     }
 
     fn pause_writes(&mut self, m: usize, now: Ms, due: &mut Due) {
         if !self.can_hand_over(m) {
+            if self.goes_on_without_pause(m, now) {
+                return due.at(now);
+            }
             let text = "The master is out of reach: its writes cannot be handed over";
             self.log(Level::Warning, text.into());
             return self.abort_failover(m, "-failover-abort-slave-timeout", now);
@@ -146,7 +170,9 @@ impl Core {
         let text = as_one_line(text);
         let key = self.masters[m].me.link;
         self.refused_us(key, "PAUSE", "refused to pause writes", &text, now);
-        self.abort_failover(m, "-failover-abort-slave-timeout", now);
+        if !self.goes_on_without_pause(m, now) {
+            self.abort_failover(m, "-failover-abort-slave-timeout", now);
+        }
     }
 
     /// Notes the master's offset. It counts only if it was reported after the reply to CLIENT PAUSE.
@@ -158,7 +184,7 @@ impl Core {
             return;
         }
         let f = self.masters[m].failover.as_mut();
-        let Some(f) = f.filter(|f| f.cause.is_coordinated()) else { return };
+        let Some(f) = f.filter(|f| f.is_coordinated) else { return };
         if let (Some(Handover::Pausing(since)), Some(offset)) = (f.handover, info.master_offset)
             && f.state == FailoverState::SendSlaveofNoOne
         {

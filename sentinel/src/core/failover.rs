@@ -110,8 +110,10 @@ impl Core {
         for (n, replica) in &mut self.masters[m].replicas {
             replica.promoted = *n == name;
         }
+        let can_hand_over = self.can_hand_over(m);
         if let Some(f) = self.masters[m].failover.as_mut() {
             f.promoted = Some(name);
+            f.is_coordinated |= cause == Cause::Operator && can_hand_over;
         }
         self.enter(m, FailoverState::SendSlaveofNoOne, now);
         self.event(Level::Notice, "+failover-state-send-slaveof-noone", m, &target, "");
@@ -124,12 +126,12 @@ impl Core {
             return false;
         };
         let target = Target::Replica(name);
-        if cause.is_coordinated() && !self.writes_handed_over(m, now, due) {
+        if f.is_coordinated && !self.writes_handed_over(m, now, due) {
             return false;
         }
         if self.send_slaveof(m, &target, None) {
             if !sent {
-                if cause.is_coordinated() {
+                if self.masters[m].failover.as_ref().is_some_and(|f| f.is_coordinated) {
                     self.masters[m].candidacy.course.caught_up(now);
                 }
                 self.event(Level::Notice, "+failover-state-wait-promotion", m, &target, "");

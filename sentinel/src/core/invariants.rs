@@ -61,7 +61,7 @@ impl Core {
             "clients hear of a new master in the failover's epoch"
         );
         assert!(
-            failover.handover.is_none() || failover.cause.is_coordinated(),
+            failover.handover.is_none() || failover.is_coordinated,
             "only a coordinated failover pauses writes"
         );
     }

@@ -174,6 +174,8 @@ pub struct Link {
     pub greeting: VecDeque<Pending>,
     /// The node's last report about its copy on this connection.
     pub seen: Option<Seen>,
+    /// The last INFO on this connection came from another program than redoubt-node.
+    pub is_foreign: bool,
     /// The number of the last in-sync survey (a round of INFO) that the node has answered on this connection.
     pub surveyed: u64,
     /// Whether the node has answered a large PING on this connection, since it last had no wish for its in-sync set.
@@ -210,6 +212,7 @@ impl Link {
             refusals: Refusals::default(),
             greeting: VecDeque::new(),
             seen: None,
+            is_foreign: false,
             surveyed: 0,
             carries_large: false,
             handshake: None,

@@ -11,7 +11,7 @@
 //! A host name is looked up with every attempt, but no attempt waits for the answer: it goes to the
 //! address known so far, and is made anew if the name turns out to have moved.
 
-use redoubt_insync::SilentHost;
+use redoubt_insync::{DOWN_ON_REFUSED_MS, SilentHost};
 
 use super::link::{Channel, ConnId, ConnState, Link, LinkKey, Pending};
 use super::model::{FailoverState, MasterId, Target};
@@ -127,7 +127,7 @@ impl Core {
     fn forget_pending(&mut self, key: LinkKey) {
         let Some(link) = self.links.get_mut(&key) else { return };
         let pending = std::mem::take(&mut link.pending);
-        (link.seen, link.surveyed, link.carries_large) = (None, 0, false);
+        (link.seen, link.is_foreign, link.surveyed, link.carries_large) = (None, false, 0, false);
         (link.handshake, link.proof) = (None, None);
         for (id, target) in link.users.clone() {
             let Some(m) = self.index(id) else { continue };
@@ -238,7 +238,11 @@ impl Core {
     /// The limit of `down-on-refused` for the process behind a link, if it has one.
     pub(super) fn refusal_limit(&self, key: LinkKey) -> Option<Ms> {
         match self.first_user(key)? {
-            (m, Target::Master) => Some(self.masters[m].cfg.down_on_refused_ms).filter(|ms| *ms > 0),
+            (m, Target::Master) => {
+                // A wrong verdict costs writes unless replies wait for a set.
+                let usual = self.masters[m].insync.replies_wait().then_some(DOWN_ON_REFUSED_MS);
+                self.masters[m].cfg.down_on_refused_ms.or(usual).filter(|ms| *ms > 0)
+            }
             _ => None,
         }
     }

@@ -27,6 +27,10 @@ pub enum Mistake {
     SeatsStandby,
     /// In-sync rule 14: a node at a site that stands by may go on after a power cut.
     StandbyRecovers,
+    /// In-sync rule 15: an automatic set ends because its replica is out of reach.
+    EndsForAbsentReplica,
+    /// In-sync rule 15: an automatic set goes on with the fullest copy while the node of a member is away.
+    RecoversWithoutMember,
     /// A master may drop a replica although most Sentinels reach only that replica.
     DropsUnasked,
     /// A sick master stays the master.

@@ -476,6 +476,7 @@ impl Core {
 
     /// Runs after every input: starts the scripts that can start, and the writes that are due.
     fn finish(&mut self, now: Ms) {
+        self.finish_farewells(now);
         self.run_scripts(now);
         self.write_state(now);
         self.write_queue(now);

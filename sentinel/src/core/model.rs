@@ -7,7 +7,7 @@ use std::net::IpAddr;
 use super::agents::Host;
 use super::config::MasterConfig;
 use super::history::Course;
-use super::insync::{Leader, Record, Report};
+use super::insync::{Farewell, Leader, Record, Report};
 use super::link::LinkKey;
 use super::overtaken::{Comeback, Guard, Hold};
 use super::planned::Leaving;
@@ -445,6 +445,8 @@ pub struct Failover {
     pub unsure: bool,
     /// Replicas that refused to be promoted.
     pub refused: Vec<String>,
+    /// Whether writes are paused until the replica has all of them. An operator's plain failover does that if the master answers.
+    pub is_coordinated: bool,
     /// The progress of a coordinated handover, while the old master's writes are paused.
     pub handover: Option<Handover>,
 }
@@ -465,6 +467,7 @@ impl Failover {
             sent: false,
             unsure: false,
             refused: Vec::new(),
+            is_coordinated: cause.is_coordinated(),
             handover: None,
         }
     }
@@ -549,6 +552,9 @@ pub struct Master {
     pub stranding: Stranding,
     /// The state of the master's in-sync set.
     pub insync: Leader,
+    /// Our leaving of the voters of an automatic set, and the clients whose SENTINEL REMOVE waits for that.
+    pub(super) farewell: Option<Farewell>,
+    pub(super) removers: Vec<super::commands::Postponed>,
     /// The in-sync record that was last announced in events.
     pub announced_set: Option<Record>,
     /// When the master as a whole must next be evaluated.

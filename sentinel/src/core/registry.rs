@@ -70,6 +70,8 @@ impl Core {
             stranding: Default::default(),
             insync: Leader::default(),
             announced_set: None,
+            farewell: None,
+            removers: Vec::new(),
             due: now,
             instances_due: now,
         });

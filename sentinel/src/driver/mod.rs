@@ -132,7 +132,8 @@ pub(crate) struct Driver {
     history: Journal,
     events: Events,
     started: Instant,
-    exit_code: Option<i32>,
+    /// A shutdown has begun.
+    is_stopping: bool,
 }
 
 impl Driver {
@@ -175,7 +176,7 @@ impl Driver {
             history: Journal::default(),
             events,
             started: Instant::now(),
-            exit_code: None,
+            is_stopping: false,
         }
     }
 
@@ -220,13 +221,13 @@ impl Driver {
                 self.carry_out();
             }
             self.facts.sample(self.clients.commands_processed, now);
-            if let Some(code) = self.exit_code {
+            if self.is_stopping && self.core.has_said_farewell(now) {
                 self.keep_scripts();
                 self.history.stop();
                 self.service.stopping();
                 // The connections get a last turn to send replies.
                 tokio::task::yield_now().await;
-                return code;
+                return 0;
             }
             if self.watchdog.beats(now) {
                 self.service.status(&self.core.status());
@@ -274,12 +275,15 @@ impl Driver {
             }
             Event::Reload => self.reload(),
             Event::Reread(read) => self.reread(read, now),
-            Event::Stop => {
-                redoubt_wire::log::notice!("User requested shutdown...");
-                self.exit_code = Some(0);
-            }
+            Event::Stop => self.stop(now),
         }
         self.carry_out();
+    }
+
+    fn stop(&mut self, now: Ms) {
+        redoubt_wire::log::notice!("User requested shutdown...");
+        self.is_stopping = true;
+        self.core.stop(now);
     }
 
     fn carry_out(&mut self) {

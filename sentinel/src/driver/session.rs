@@ -196,7 +196,7 @@ impl Driver {
         Then::Reply(reply)
     }
 
-    /// Handles SHUTDOWN. There is nothing to save or to wait for, so most options change nothing.
+    /// Handles SHUTDOWN. There is nothing to save, so most options change nothing.
     fn shutdown(&mut self, id: ClientId, argv: &[Vec<u8>]) -> Then {
         let protocol = self.clients.all.get(&id).map_or(Protocol::Resp2, |client| client.protocol);
         let mut reply = Reply::new(protocol);
@@ -214,8 +214,7 @@ impl Driver {
             reply.error("ERR No shutdown in progress.");
             return Then::Reply(reply);
         }
-        redoubt_wire::log::notice!("User requested shutdown...");
-        self.exit_code = Some(0);
+        self.stop(self.now());
         // Nothing behind this request is carried out.
         Then::Later
     }

@@ -51,7 +51,7 @@ fn the_mode_does_not_start_with_a_master_that_came_back_with_less() {
     // A replica that holds back would take over by itself.
     tell(Plan { hold_timeout_ms: 0, ..plan(2, 0) }, &[], |w| {
         says(w, 0, "FAILOVER m0 ACCEPT-LOSS", "has no in-sync set");
-        says(w, 0, "INSYNC m0", "CONFIG SET target-sync-replicas 1 on the master 10.0.0.0:6379");
+        says(w, 0, "INSYNC m0", "the master 10.0.0.0:6379 asks for no set");
         until(w, |w| w.nodes[A].offset() == w.nodes[B].offset());
         w.nodes[A].config.insync = target(1);
         restart(w, A, Folder::Older);
@@ -63,20 +63,28 @@ fn the_mode_does_not_start_with_a_master_that_came_back_with_less() {
 }
 
 #[test]
-fn sentinels_that_have_all_lost_their_files_do_not_start_over() {
-    for master_restarts in [false, true] {
+fn sentinels_that_have_all_lost_their_files_make_a_new_record_around_a_master_that_serves() {
+    tell(pair(), &[], |w| {
+        (0..3).for_each(|s| w.lose_file(s));
+        heal(w);
+        w.kill_node(A);
+        takes_over(w, B);
+    });
+}
+
+#[test]
+fn sentinels_that_have_all_lost_their_files_do_not_start_over_if_the_master_has_restarted() {
+    for (folder, fullest) in [(Folder::Whole, A), (Folder::Empty, B)] {
         tell(pair(), &[], |w| {
             (0..3).for_each(|s| w.lose_file(s));
-            if master_restarts {
-                restart(w, A, Folder::Empty);
-            }
+            restart(w, A, folder);
             w.start();
             w.run(4 * SECOND);
             says(w, 0, "INSYNC m0", "which this Sentinel lacks");
             says(w, 0, "CKQUORUM m0", "NOQUORUM");
             says(w, 0, "MASTER m0", "insync-warning The in-sync set cannot change");
             says(w, 0, "FAILOVER m0 ACCEPT-LOSS", "OK");
-            takes_over(w, if master_restarts { B } else { A });
+            takes_over(w, fullest);
         });
     }
 }

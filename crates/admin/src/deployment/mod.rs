@@ -306,7 +306,32 @@ impl Deployment {
         let nodes = [master].into_iter().chain(self.replicas_of(shard).filter(|_| is_asked));
         let of_nodes = nodes.filter_map(|node| Some((&node.member, &node.cluster.as_ref()?.insync)));
         let of_sentinels = self.answering_sentinels().map(|sentinel| (&sentinel.member, &sentinel.insync));
-        of_nodes.filter(|(_, fields)| !fields.is_empty()).chain(of_sentinels).collect()
+        // A node that would take an automatic set only says why it has none.
+        let has_news = |(member, fields): &(&Member, &Fields)| {
+            !fields.is_empty() && (member.info.wants_set() || !member.info.takes_automatic_set())
+        };
+        of_nodes.filter(has_news).chain(of_sentinels).collect()
+    }
+
+    /// The first master whose writes no in-sync set protects, with the reason and the remedy.
+    pub fn unprotected(&self) -> Option<(&Member, String)> {
+        let master = self.masters().find(|it| it.member.answers() && !it.member.info.wants_set())?;
+        let of_sentinels = self.answering_sentinels().map(|sentinel| &sentinel.insync);
+        let mut reports = master.cluster.iter().map(|view| &view.insync).chain(of_sentinels);
+        let why = if !master.member.is_redoubt() {
+            "it does not run Redoubt. Move it to a redoubt-node"
+        } else if !master.member.info.takes_automatic_set() {
+            "it is a cache, or has `target-sync-replicas 0`. `redoubtctl config set target-sync-replicas 1` turns an in-sync set on"
+        } else if self.mode == Mode::Standalone {
+            "no Sentinel watches it. Start three redoubt-sentinels"
+        } else if self.sentinels.iter().any(|one| one.member.answers() && !one.member.is_redoubt()) {
+            "not all its Sentinels run Redoubt. Replace the others"
+        } else {
+            reports
+                .find_map(|fields| fields.get("why"))
+                .map_or("its in-sync set is about to begin", |why| why)
+        };
+        Some((&master.member, why.into()))
     }
 
     /// Whether the node is in its shard's in-sync set.
@@ -406,6 +431,12 @@ impl Node {
     /// The value of a directive that is a number; 0 if it is not known.
     pub fn number(&self, name: &str) -> u64 {
         self.setting(name).parse().unwrap_or(0)
+    }
+
+    /// The number of replicas that this master wants in its in-sync set. That of an automatic one counts once it has begun.
+    pub fn set_size(&self) -> u64 {
+        let info = &self.member.info;
+        if info.takes_automatic_set() { info.wants_set().into() } else { self.number(notes::SET_SIZE) }
     }
 
     /// Whether the node itself says that it is a master.

@@ -221,7 +221,11 @@ fn own_view(link: &Link, me: NodeLine, view: &View, info: &Info) -> Result<Clust
             .filter(|owner| !owner.1.is_empty())
             .collect(),
         in_doubt: if is_loading { Vec::new() } else { migrations::in_doubt(link)? },
-        insync: if info.wants_set() { fields(&link.try_call("CLUSTER INSYNC")?) } else { Fields::new() },
+        insync: if info.wants_set() || info.takes_automatic_set() {
+            fields(&link.try_call("CLUSTER INSYNC")?)
+        } else {
+            Fields::new()
+        },
         me,
     })
 }

@@ -90,7 +90,7 @@ record! {
         Option<bool>: replica_announced;
         // The in-sync set.
         Option<State>: insync_state;
-        String: insync_copy, insync_set, insync_wanted;
+        String: insync_copy, insync_set, insync_wanted, insync_auto;
         Option<u64>: insync_replicas, insync_zones;
         u64: insync_epoch;
         Option<u64>: master_data_time_ms;
@@ -195,6 +195,11 @@ impl Info {
     /// Whether the node knows of an in-sync set, or asks for one.
     pub fn wants_set(&self) -> bool {
         !matches!(self.insync_state, None | Some(State::Off)) || !self.insync_wanted.is_empty()
+    }
+
+    /// Whether the node has `target-sync-replicas auto`, and is no cache.
+    pub fn takes_automatic_set(&self) -> bool {
+        !self.insync_auto.is_empty()
     }
 
     /// Whether a master refuses commands about keys until it hears from its in-sync set or its voters.

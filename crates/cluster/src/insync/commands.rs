@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
+use redoubt_insync::State;
 use redoubt_wire::slot_set::SlotSet;
 
-use super::Mode;
 use super::note::{ShardRecord, node_of};
+use super::{Marks, Mode};
 use crate::id::NodeId;
 use crate::members::{Key, Node};
 use crate::mistakes::Mistake;
@@ -23,36 +24,41 @@ impl Cluster {
             Command::Failover(takeover) => self.check_failover(takeover),
             Command::SetSlot { slot, change } => self.check_set_slot(slot, change),
             Command::DelSlots(ref slots) => self.check_del_slots(slots),
-            Command::Replicate { master, .. } => {
+            Command::Replicate { master, holds_keys } => {
                 let master = self.members.find(&master).filter(|key| self.members[*key].is_master());
                 match master.filter(|key| self.has_set() && self.members[self.me].master() != Some(*key)) {
                     Some(key) if self.members[key].shard == self.shard() => {
                         Err("With an in-sync set the record names this shard's master: see CLUSTER INSYNC"
                             .into())
                     }
-                    Some(_) => self.check_leaving(),
+                    Some(_) => self.check_leaving(holds_keys),
                     None => Ok(()),
                 }
             }
-            Command::Reset { .. } => self.check_leaving().and_then(|()| self.check_seats_without(self.id())),
+            Command::Reset { holds_keys, .. } => {
+                self.check_leaving(holds_keys).and_then(|()| self.check_seats_without(self.id()))
+            }
             Command::Forget(id) if id != self.id() => self.check_seats_without(id),
             _ => Ok(()),
         }
     }
 
-    /// Whether this node or another one of its shard knows of a set.
+    /// Whether this node or another one of its shard knows of a set that somebody has asked for. An automatic one gives way.
     fn is_shard_with_set(&self, key: Key) -> bool {
         let shard = self.members[key].shard;
-        let is_on = |key: Key| self.members[key].insync.mode == Mode::On;
+        let is_strict = |marks: Marks| marks.mode == Mode::On && !marks.is_automatic;
         if shard == self.shard() && matches!(self.insync.marks.mode, Mode::On | Mode::Ended) {
-            return self.has_set();
+            return is_strict(self.insync.marks);
         }
-        self.scene().nodes_of(shard).any(is_on)
+        self.scene().nodes_of(shard).any(|key| is_strict(self.members[key].insync))
     }
 
     fn check_failover(&self, takeover: Takeover) -> Result<(), String> {
         let mistake =
             if takeover == Takeover::Alone { Mistake::TakesOverAlone } else { Mistake::FailsOverToSpare };
+        if let Some(record) = self.record().filter(|record| record.settings.is_automatic) {
+            return self.check_failover_of_spare(record, takeover);
+        }
         if !self.is_shard_with_set(self.me) || self.members[self.me].is_master() || self.planted.is(mistake) {
             return Ok(());
         }
@@ -66,6 +72,24 @@ impl Cluster {
             None => Err("This replica is not in the in-sync set, and may lack acknowledged writes. Fail over to a member \
                 (CLUSTER INSYNC lists them). If none is left: `redoubtctl recover`, or CLUSTER FAILOVER ACCEPT-LOSS"
                 .into()),
+        }
+    }
+
+    /// Checks that a forced failover does not pass over a member of an automatic set that is about to replace the master.
+    fn check_failover_of_spare(&self, record: &ShardRecord, takeover: Takeover) -> Result<(), String> {
+        let heard = self.scene().members_heard(record, 0);
+        let has_master = heard.iter().any(|(_, copy)| *copy == record.master.copy);
+        match heard.first() {
+            Some((member, _))
+                if takeover == Takeover::Forced && !has_master && !self.insync.marks.is_member =>
+            {
+                Err(format!(
+                    "Node {} is in the in-sync set, has every acknowledged write, and takes over by itself. Fail over from it \
+                 afterwards, or give up its writes with CLUSTER FAILOVER TAKEOVER",
+                    self.scene().node_name(*member)
+                ))
+            }
+            _ => Ok(()),
         }
     }
 
@@ -83,6 +107,11 @@ impl Cluster {
             },
             SlotChange::Stable => [None, None],
         };
+        let is_busy =
+            self.table.defended.is_some() || self.summary().is_some_and(|me| me.state != State::Serving);
+        if involved[0].is_some() && self.has_automatic_set() && self.serves_set() && is_busy {
+            return Err("This master has stalled, or is in an atomic migration, so its in-sync set cannot end now. See CLUSTER INSYNC".into());
+        }
         if involved.into_iter().flatten().any(|key| self.is_shard_with_set(key))
             && !self.planted.is(Mistake::MovesKeyByKey)
         {
@@ -112,8 +141,10 @@ impl Cluster {
     }
 
     /// Checks that this node may leave its shard, and drop its data.
-    fn check_leaving(&self) -> Result<(), String> {
-        let Some(record) = self.record() else { return Ok(()) };
+    fn check_leaving(&self, holds_keys: bool) -> Result<(), String> {
+        let Some(record) = self.record().filter(|record| holds_keys || !record.settings.is_automatic) else {
+            return Ok(());
+        };
         let is_needed = !record.slots.is_empty() || self.scene().is_migrating();
         let has_master =
             self.scene().members_heard(record, 0).iter().any(|(_, copy)| *copy == record.master.copy);
@@ -145,6 +176,7 @@ impl Cluster {
             let is_outdated =
                 record.settings.serving.is_named() && self.members.iter().any(|(_, node)| is_successor(node));
             if is_needed
+                && !record.settings.is_automatic
                 && !is_outdated
                 && record.is_majority(&working.iter().copied().cloned().collect())
                 && !record.is_majority(&left.copied().cloned().collect())
@@ -161,7 +193,7 @@ impl Cluster {
     /// CLUSTER FAILOVER ACCEPT-LOSS.
     pub(crate) fn accept_loss(&mut self) -> Result<(), String> {
         let me = self.summary().filter(|_| !self.state.loading).ok_or("This node is loading its data")?;
-        if !self.has_set() && me.state != redoubt_insync::State::Waiting {
+        if !self.has_set() && me.state != State::Waiting {
             return Err("This shard has no in-sync set: leave ACCEPT-LOSS out".into());
         }
         let is_ours = |record: &&Arc<ShardRecord>| {

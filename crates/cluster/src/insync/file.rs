@@ -5,9 +5,10 @@
 //! shard <shard id> <seat> <promised> <told> [<shard's record>]
 //! #= outlasted <shard id> <epoch>
 //! #= given-up <shard id>
+//! #= automatic shard <shard id> <seat> <promised> <told> <shard's record>
 //! ```
 //!
-//! The lines that begin with `#=` are notes, which earlier releases skip and drop.
+//! The lines that begin with `#=` are notes, which earlier releases skip and drop. So 0.5 starts without its automatic sets.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -26,6 +27,9 @@ use crate::{Cluster, Level, Ms, Now, Output};
 
 const HEADING: &str =
     "# The in-sync records that this node keeps. Do not copy this file, and do not restore it from a backup.";
+
+/// The beginning of the line of a shard with an automatic set.
+const AUTOMATIC: &str = "#= automatic ";
 
 /// The contents of `nodes.conf.insync`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -62,6 +66,7 @@ impl Records {
     pub fn parse(text: &str) -> Result<Records, String> {
         let (mut node, mut kept) = (None, BTreeMap::new());
         for (index, line) in text.lines().enumerate() {
+            let line = line.strip_prefix(AUTOMATIC).unwrap_or(line);
             if let Some(note) = line.strip_prefix("#= ") {
                 take_note(&mut kept, note);
             }
@@ -96,6 +101,7 @@ impl Records {
 fn text_of(node: NodeId, kept: &BTreeMap<NodeId, Kept>) -> String {
     let mut text = format!("{HEADING}\nnode {node}\n");
     for (shard, Kept { seat, promised, told, record, outlasted, is_given_up, .. }) in kept {
+        text.extend(record.iter().filter(|record| record.settings.is_automatic).map(|_| AUTOMATIC));
         let _ = write!(text, "shard {shard} {seat:016x} {promised} {told}");
         record.iter().for_each(|record| _ = write!(text, " {record}"));
         text.push('\n');
@@ -206,5 +212,13 @@ mod tests {
         let given_up = "#= given-up ed0f28e2f42ae70e0d9b0d9ac878925de2667291\n";
         let (_, kept) = Records::parse(&format!("{stored}{given_up}")).unwrap().kept.pop_first().unwrap();
         assert_eq!((kept.outlasted, kept.is_given_up), (1, true));
+    }
+
+    #[test]
+    fn the_stored_records_of_automatic_sets_are_notes() {
+        let stored = include_str!("../../../../node/tests/stored/automatic/nodes.conf.insync");
+        let Records { node, kept } = Records::parse(stored).unwrap();
+        assert!(!kept.is_empty() && kept.values().all(|kept| kept.in_force().unwrap().settings.is_automatic));
+        assert!(stored.contains(&text_of(node, &kept)) && !stored.contains("\nshard "));
     }
 }

@@ -61,6 +61,7 @@ pub(crate) struct Peer {
     pub appointed: u64,
     pub misses_master: bool,
     pub resigns: bool,
+    pub leaves: bool,
     pub loads: bool,
     pub probe: Option<Probe>,
     pub held: Option<Held>,
@@ -182,9 +183,10 @@ impl Cluster {
         if note.shard == self.shard() {
             let own = &mut self.insync.own;
             own.promised_elsewhere = own.promised_elsewhere.max(note.promised);
-            let Note { seat, misses_master, resigns, loads, probe, held, .. } = *note;
+            let Note { seat, misses_master, resigns, leaves, loads, probe, held, .. } = *note;
             let appointed = note.record.as_ref().map_or(0, |record| record.appointed);
-            let peer = Peer { at: self.now.ms, seat, appointed, misses_master, resigns, loads, probe, held };
+            let peer =
+                Peer { at: self.now.ms, seat, appointed, misses_master, resigns, leaves, loads, probe, held };
             own.peers.insert(self.members[sender].id, peer);
         }
     }
@@ -216,6 +218,7 @@ impl Cluster {
             misses_master: kept.in_force().is_some_and(|record| leader.misses_master(&scene, shard, record)),
             silent_replicas: kept.in_force().map(|record| self.silent_replicas(record)).unwrap_or_default(),
             resigns: self.insync.resigns,
+            leaves: self.is_leaving(),
             loads: self.state.loading,
             asks_probe: is_own && leader.asks_probe(),
             probe: kept.probe.map(|(probe, _)| probe),

@@ -26,8 +26,10 @@
 //!
 //! The `Leader` takes these steps, and `drive` joins it to the bus. `note` has the messages, `keeper` a node's records and
 //! promises, and `file` their stored form. `roles` makes the bus follow the record, `given_up` stops nodes that a recovery has
-//! left behind, `silent_host` notices a dead host, `commands` guards the operator's commands, and `show` explains.
+//! left behind, `silent_host` notices a dead host, `automatic` begins and ends automatic sets, `commands` guards the operator's commands, and
+//! `show` explains.
 
+mod automatic;
 mod commands;
 mod drive;
 mod file;
@@ -101,6 +103,8 @@ pub(crate) struct InSync {
     resigns: bool,
     /// The offset of the data that this replica has loaded from its files, until it follows its master.
     loaded_offset: u64,
+    /// The last time at which this master had a slot that moves key by key.
+    open_slot_at: Option<Ms>,
     /// The node has to look at its records again.
     pub dirty: bool,
     due: Ms,
@@ -206,6 +210,10 @@ impl Cluster {
     pub(crate) fn note_marks(&mut self, sender: Key, mut marks: Marks) {
         // An older message may come later, over the other connection. Only a new process can stop reading notes.
         marks.speaks |= self.members[sender].insync.speaks;
+        let is_foreign = !marks.knows_automatic;
+        self.insync.dirty |= std::mem::replace(&mut self.members[sender].is_foreign, is_foreign)
+            != is_foreign
+            && self.has_automatic_set();
         if std::mem::replace(&mut self.members[sender].insync, marks) != marks {
             let invites = |mode| matches!(mode, Mode::Wanted | Mode::On);
             self.insync.is_invited = self.members.iter().any(|(_, node)| invites(node.insync.mode));
@@ -221,9 +229,11 @@ impl Cluster {
         }
         let may_have_work =
             self.state.dirty || self.hand_over != HandOver::None || self.insync.due <= self.now.ms;
-        let is_involved = may_have_work && self.insync.marks.speaks;
+        let may_begin = self.summary().is_some_and(|me| me.is_automatic);
+        let is_involved = may_have_work && (self.insync.marks.speaks || may_begin);
         if std::mem::take(&mut self.insync.dirty) || is_involved {
             self.insync.due = Ms::MAX;
+            self.tend_automatic_set();
             self.take_summary();
             self.update_marks();
             self.change_record();
@@ -234,7 +244,7 @@ impl Cluster {
             self.spread_records();
             self.write_records_if_due();
         }
-        if self.insync.marks.speaks {
+        if self.insync.marks.speaks || may_begin {
             self.wake_at(self.insync.due);
         }
     }
@@ -297,6 +307,8 @@ impl Cluster {
             mode,
             speaks: self.insync.is_invited || !self.insync.kept.is_empty(),
             is_member: me.zip(self.record()).is_some_and(|(me, record)| record.has(me.copy)),
+            is_automatic: self.has_automatic_set(),
+            ..Marks::default()
         };
         let before = std::mem::replace(&mut self.insync.marks, marks);
         if mode != Mode::On {
@@ -309,6 +321,15 @@ impl Cluster {
             // The spares of all shards work out from this which of them migrates.
             self.announce();
         }
+        if marks.is_automatic && marks.is_member && !before.is_member {
+            self.ask_for_hand_over();
+        }
+    }
+
+    /// The marks for the header of a message.
+    pub(crate) fn marks_for_header(&self) -> Marks {
+        let is_barred = self.insync.summary.as_ref().is_some_and(|me| me.is_barred);
+        Marks { knows_automatic: true, is_barred, ..self.insync.marks }
     }
 
     fn assign_duty(&mut self, duty: Duty) {

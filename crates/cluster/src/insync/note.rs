@@ -39,7 +39,7 @@ pub enum Mode {
     Ended,
 }
 
-/// The facts about the in-sync set in a message's header. All are unset in a cluster that never had a set.
+/// The facts about the in-sync set in a message's header. Redis and Valkey set none of them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Marks {
     /// The mode of the sender's shard.
@@ -48,6 +48,12 @@ pub struct Marks {
     pub speaks: bool,
     /// The sender is a member of its shard's set.
     pub is_member: bool,
+    /// The sender's program knows automatic sets.
+    pub knows_automatic: bool,
+    /// The set of the sender's shard is automatic.
+    pub is_automatic: bool,
+    /// The sender's directives keep it out of a set as a replica.
+    pub is_barred: bool,
 }
 
 /// The record of a shard.
@@ -105,6 +111,8 @@ pub(crate) struct Held {
     pub awaits_restore: bool,
     /// Only the node's disk vouches for its copy.
     pub has_rebooted: bool,
+    /// The node has loaded only the sound part of its files.
+    pub is_damaged: bool,
     /// This node is the master of the note's record, no longer serves, and knows that no predecessor does.
     pub has_vacated: bool,
     pub extent: Extent,
@@ -143,6 +151,8 @@ pub struct Note {
     pub(crate) silent_replicas: Vec<CopyId>,
     /// The sender wants to give up its seats.
     pub(crate) resigns: bool,
+    /// An operator is stopping or resetting the sender.
+    pub(crate) leaves: bool,
     /// The sender is loading data, and may turn out to hold another copy than `held`.
     pub(crate) loads: bool,
     /// The sender is the master, and asks the receiver to connect to its port.
@@ -211,6 +221,7 @@ impl Held {
             sealed_in: parse_epoch(sealed_in)?,
             awaits_restore: flags.split(',').any(|flag| flag == "restored"),
             has_rebooted: flags.split(',').any(|flag| flag == "rebooted"),
+            is_damaged: flags.split(',').any(|flag| flag == "damaged"),
             has_vacated: flags.split(',').any(|flag| flag == "vacated"),
             extent: flags.split(',').find_map(Extent::parse)?,
         })
@@ -273,6 +284,7 @@ impl Note {
             .take(MOST_REPLICAS as usize)
             .collect(),
             resigns: has("resigns"),
+            leaves: has("leaves"),
             loads: has("loads"),
             asks_probe: has("probe-me"),
             probe: PROBES.iter().find(|(_, flag)| has(flag)).map(|(probe, _)| *probe),
@@ -292,9 +304,11 @@ impl fmt::Display for Note {
         let flags = [
             ("misses", self.misses_master),
             ("resigns", self.resigns),
+            ("leaves", self.leaves),
             ("loads", self.loads),
             ("restored", is_restored),
             ("rebooted", held.is_some_and(|held| held.has_rebooted)),
+            ("damaged", held.is_some_and(|held| held.is_damaged)),
             ("vacated", held.is_some_and(|held| held.has_vacated)),
             ("stranger", self.is_to_stranger),
             ("probe-me", self.asks_probe),
@@ -319,7 +333,7 @@ pub(crate) mod tests {
     pub fn sample() -> String {
         let [a, b] = ["a", "b"].map(|digit| digit.repeat(40));
         format!(
-            "WRITE {a} {b} 77 9 00000000000000ff 9 7 misses,loads,restored,rebooted,vacated,stranger,probe-me,port-open,silent:000000000000000a,data:7:6:1234:1 000000000000000b/7 later 0-99,200-200 \
+            "WRITE {a} {b} 77 9 00000000000000ff 9 7 misses,leaves,loads,restored,rebooted,damaged,vacated,stranger,probe-me,port-open,silent:000000000000000a,data:7:6:1234:1 000000000000000b/7 later 0-99,200-200 \
              9 7 0 1,0,0 500 000000000000000b@{b} 000000000000000a {a}/0000000000000001,{b}/0000000000000002 -"
         )
     }

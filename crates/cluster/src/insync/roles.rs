@@ -292,8 +292,14 @@ impl Cluster {
     /// Whether a request for a usual vote concerns a shard that only a record can give a master.
     pub(crate) fn is_for_shard_with_set(&self, master: Key, request: &Header) -> bool {
         let shard = self.members[master].shard;
-        let is_recorded = self.insync.kept.get(&shard).is_some_and(|kept| kept.in_force().is_some());
-        (is_recorded || self.scene().nodes_of(shard).any(|key| self.members[key].insync.mode == Mode::On))
+        // Another program in a shard has ended its automatic set, though no node may be left there to say so.
+        let binds = |is_automatic: bool| !is_automatic || request.marks.insync.knows_automatic;
+        let record = self.insync.kept.get(&shard).and_then(|kept| kept.in_force());
+        let is_on = |key: Key| {
+            self.members[key].insync.mode == Mode::On && binds(self.members[key].insync.is_automatic)
+        };
+        (record.is_some_and(|record| binds(record.settings.is_automatic))
+            || self.scene().nodes_of(shard).any(is_on))
             && request.marks.insync.mode != Mode::Ended
             && !self.planted.is(Mistake::ElectsAsUsual)
     }

@@ -22,7 +22,11 @@ impl Cluster {
             (false, None) => "off",
         };
         let mut fields = vec![("state", state.to_owned()), ("shard", self.shard().to_string())];
-        fields.extend(obstacle.map(|why| ("why", why)));
+        let would_take_one = state == "off"
+            && self.members[self.me].is_master()
+            && self.summary().is_some_and(|me| me.is_automatic);
+        let lack = if would_take_one { self.check_automatic_start().err() } else { None };
+        fields.extend(obstacle.or(lack).map(|why| ("why", why)));
         if let Some(record) = self.record() {
             let ids = |ids: &mut dyn Iterator<Item = NodeId>| {
                 ids.map(|id| id.to_string()).collect::<Vec<_>>().join(" ")

@@ -13,6 +13,7 @@ use super::plan::Plan;
 use super::world::World;
 use crate::Ms;
 use crate::id::NodeId;
+use crate::insync::Marks;
 use crate::message::{Body, Message};
 use crate::nodes_conf::NodesConf;
 
@@ -76,7 +77,8 @@ impl Checks {
     pub fn sent(&mut self, now: Ms, message: &Message, to: usize, file: &str) {
         self.messages += 1;
         let header = &message.header;
-        if header.marks.insync != Default::default() || matches!(message.body, Body::InSync(_)) {
+        let marks = Marks { knows_automatic: false, is_barred: false, ..header.marks.insync };
+        if marks != Marks::default() || matches!(message.body, Body::InSync(_)) {
             self.break_rule(
                 now,
                 format!("{:?} speaks of in-sync sets, although no node has one", header.sender),

@@ -164,7 +164,7 @@ impl Plan {
     pub fn config(&self, host: usize) -> Config {
         let mut config = Config {
             node_timeout_ms: self.node_timeout_ms,
-            down_on_refused_ms: self.down_on_refused_ms,
+            down_on_refused_ms: Some(self.down_on_refused_ms),
             down_on_silent_host_ms: self.down_on_silent_host_ms,
             replica_ping_period_ms: 1000,
             announce_ip: self.ip(host).into(),

@@ -94,7 +94,9 @@ fn a_master_that_no_replica_replaced_serves_soon_after_its_restart() {
 
 #[test]
 fn a_minority_of_hasty_masters_changes_nothing() {
-    let tune = |host, config: &mut Config| config.down_on_refused_ms *= Ms::from(host != 2);
+    let tune = |host, config: &mut Config| {
+        config.down_on_refused_ms = config.down_on_refused_ms.filter(|_| host != 2)
+    };
     let mut world = World::peaceful(4, Plan { tune, ..hasty(3, 1) });
     let killed = world.now;
     world.kill(0, true);

@@ -354,6 +354,7 @@ impl World {
     }
 
     pub fn command(&mut self, host: usize, command: Command) -> Result<Done, String> {
+        self.note_act(&command);
         let mut done = Err("not running".into());
         self.with(host, |machine, now| done = machine.command(now, command));
         done
@@ -429,6 +430,9 @@ impl World {
             Output::Record(redoubt_history::Event::Failover(failover)) if failover.cause.is_some() => {
                 self.note(host, &format!("puts its failover of epoch {} on record", failover.epoch));
                 self.history.push(*failover);
+            }
+            Output::Record(redoubt_history::Event::SetEnded { reason, .. }) => {
+                self.check_ending(host, &reason)
             }
             Output::Deliver { .. } | Output::Record(_) => {}
             Output::PersistRecords { text } => self.write_records(host, text),

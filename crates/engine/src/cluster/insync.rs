@@ -40,6 +40,7 @@ impl Engine {
         match (feed.insync.obey((self.driver.boot_ms)(), self.effects.offset(), order), &order.step) {
             (Err(why), _) => feed.log(Level::Verbose, format!("In-sync order refused: {why}")),
             (Ok(()), Step::Tell { .. }) => feed.confirm("it was told its in-sync set"),
+            (Ok(()), Step::End(_)) => {}
             (Ok(()), _) => {
                 if self.promote() {
                     self.settle_migrations();

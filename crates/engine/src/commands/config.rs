@@ -59,6 +59,7 @@ fn set(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     if change.config.insync() != cx.config().insync()
         && !cx.is_master()
         && cx.replication().feed.insync.is_on()
+        && !cx.replication().feed.insync.is_automatic()
     {
         let why = "a replica takes the in-sync set's directives from its master: change them there";
         return Err(CommandError::new(ChangeError::failed(changed[0], why).to_string()));

@@ -55,7 +55,7 @@ fn replicaof(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
         return cx.obey_insync(args[2], &client).map(|()| reply.ok());
     }
     if is(args[1], "no") && is(args[2], "one") {
-        cx.not_in_sync_mode()?;
+        cx.leave_set_to_take_over(!cx.session.is_sentinel())?;
         if cx.promote() {
             let text = format!("MASTER MODE enabled (user request from '{client}')");
             cx.replication_mut().feed.log(Level::Notice, text);
@@ -87,9 +87,11 @@ fn replicaof(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     }
     let text = format!("REPLICAOF {host}:{port} enabled (user request from '{client}')");
     cx.follow(host, port);
-    if cx.session.is_sentinel() {
+    let is_sentinel = cx.session.is_sentinel();
+    if is_sentinel {
         cx.replication_mut().note_replaced();
     }
+    cx.replication_mut().feed.insync.redirect(!is_sentinel);
     cx.replication_mut().feed.log(Level::Notice, text);
     cx.output(Output::RoleChanged);
     reply.ok();
@@ -133,22 +135,32 @@ fn failover(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
             _ => return Err(SYNTAX),
         };
     }
-    if cx.replication().feed.insync.guards_keys() {
-        let chooses = (target.is_some() || request.force)
-            .then_some("they choose the replica, so leave out TO and FORCE");
-        if let Some(why) = chooses.or(cx.lacks_successor()) {
-            return Err(CommandError::new(format!(
-                "ERR With an in-sync set FAILOVER asks the Sentinels, but {why}."
-            )));
-        }
-        cx.ask_for_successor(Some(if request.timeout_ms > 0 { request.timeout_ms } else { HANDOVER_MS }));
-        reply.ok();
-        return Ok(());
-    }
     // An invalid port becomes 0, which matches no replica.
     request.target = target.map(|(host, port)| (host, u16::try_from(port).unwrap_or(0)));
-    cx.start_failover(request).map_err(CommandError::new)?;
+    if cx.replication().feed.insync.guards_keys() {
+        ask_sentinels(cx, &request)?;
+    } else {
+        cx.start_failover(request).map_err(CommandError::new)?;
+    }
     reply.ok();
+    Ok(())
+}
+
+/// FAILOVER on a master with an in-sync set. FORCE changes nothing, since a replica has to join the set first.
+fn ask_sentinels(cx: &mut Cx<'_>, request: &FailoverRequest) -> Handled {
+    let successor =
+        request.target.as_ref().map(|(host, port)| cx.replication().feed.joinable_at(host, *port));
+    let is_barred =
+        (successor == Some(None)).then_some("the node after TO is no replica that may join the set");
+    if let Some(why) = cx.lacks_successor().or(is_barred) {
+        return Err(CommandError::new(format!(
+            "ERR With an in-sync set FAILOVER asks the Sentinels, but {why}."
+        )));
+    }
+    cx.ask_for_successor(Some(if request.timeout_ms > 0 { request.timeout_ms } else { HANDOVER_MS }));
+    if let Some(address) = successor.flatten() {
+        cx.replication_mut().feed.insync.name_successor(address);
+    }
     Ok(())
 }
 
@@ -277,7 +289,7 @@ fn psync(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     }
     if args.len() > 3 && is(args[3], "failover") {
         cx.not_in_cluster(NO_FAILOVER)?;
-        cx.not_in_sync_mode()?;
+        cx.leave_set_to_take_over(false)?;
         // PSYNC FAILOVER promotes this node, so first check for anything that would prevent the synchronization.
         args::int(args[2])?;
         if !reply.buf.is_empty() {

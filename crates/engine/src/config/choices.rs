@@ -139,6 +139,16 @@ choices! {
         No = "no",
     }
 
+    /// Whether a restarted master waits to be confirmed.
+    RejoinGuard {
+        /// The master waits if a redoubt-sentinel has watched it, unless it is a cache.
+        Auto = "auto",
+        /// The master waits if it had replicas.
+        Yes = "yes",
+        /// The master serves at once.
+        No = "no",
+    }
+
     /// Which clients may use a dangerous facility.
     ProtectedAction {
         /// No client may perform the protected action.

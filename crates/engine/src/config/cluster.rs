@@ -62,7 +62,7 @@ impl Config {
             ("replicaof", self.replicaof.is_some(), "use CLUSTER REPLICATE"),
             (
                 "master-rejoin-guard",
-                self.master_rejoin_guard,
+                self.master_rejoin_guard == super::RejoinGuard::Yes,
                 "remove it, since the cluster decides who is a master",
             ),
         ];

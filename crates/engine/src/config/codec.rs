@@ -105,6 +105,19 @@ impl Codec<u32> for Silence {
     }
 }
 
+/// The codec of a value that may also be the word `auto`, which is `None`.
+pub(super) struct OrAuto<C>(pub C);
+
+impl<T, C: Codec<T>> Codec<Option<T>> for OrAuto<C> {
+    fn parse(&self, args: &[&[u8]]) -> Result<Option<T>, ValueError> {
+        if single(args)?.eq_ignore_ascii_case(b"auto") { Ok(None) } else { self.0.parse(args).map(Some) }
+    }
+
+    fn show(&self, value: &Option<T>) -> Vec<u8> {
+        value.as_ref().map_or(b"auto".to_vec(), |value| self.0.show(value))
+    }
+}
+
 /// A time in seconds since 1970. Empty text and 0 mean none, for which CONFIG REWRITE leaves no line in the file.
 pub(super) struct UnixSeconds;
 

@@ -183,7 +183,7 @@ directives! {
     "daemonize" [IMMUTABLE] daemonize: bool = false, YesNo;
     /// File that holds the process id while the node runs; empty for none.
     "pidfile" [IMMUTABLE] pidfile: Option<PathBuf> = None, Text;
-    /// Folder that survives a restart of the node but not a reboot, such as one under /run. It lets a killed node prove that its append-only file is complete, and so stay in the in-sync set. Redoubt's own.
+    /// Folder that survives a restart of the node but not a reboot, such as one under /run. It lets a killed node prove that its append-only file is complete, and so stay in the in-sync set. Without this directive the node uses a folder of its user under /dev/shm. Redoubt's own.
     "runtime-dir" [IMMUTABLE] runtime_dir: Option<PathBuf> = None, Text;
     /// With `yes`, the node reloads its configuration file on SIGHUP and never writes that file. The node saves its role and run-time changes in `dir`. Redoubt's own.
     "config-read-only" [IMMUTABLE] config_read_only: bool = false, YesNo;
@@ -304,10 +304,10 @@ directives! {
     "replica-serve-stale-data" | "slave-serve-stale-data" replica_serve_stale_data: StaleData = StaleData::Auto, OneOf;
     /// Refuses writes of clients on a replica.
     "replica-read-only" | "slave-read-only" replica_read_only: bool = true, YesNo;
-    /// A restarted master that had replicas refuses writes until a replica resumes replication from it, or the Sentinels confirm its role. Redoubt's own.
-    "master-rejoin-guard" master_rejoin_guard: bool = false, YesNo;
-    /// Desired number of replicas in the in-sync set. The master replies to a write once all in-sync replicas have received it, unless `max-unacknowledged-ms` is set. Only in-sync replicas can be promoted. 0 turns the set off. Redoubt's own.
-    "target-sync-replicas" target_sync_replicas: u32 = 0, int(0, redoubt_insync::MOST_REPLICAS as _);
+    /// A restarted master that had replicas refuses writes until a replica resumes replication from it, or the Sentinels confirm its role. With `auto`, that holds once a redoubt-sentinel has watched the node, except in a cache. Redoubt's own.
+    "master-rejoin-guard" master_rejoin_guard: RejoinGuard = RejoinGuard::Auto, OneOf;
+    /// Desired number of replicas in the in-sync set. The master replies to a write once all in-sync replicas have received it, unless `max-unacknowledged-ms` is set. Only in-sync replicas can be promoted. With `auto`, a set of one replica forms by itself where it can. 0 turns the set off. Redoubt's own.
+    "target-sync-replicas" target_sync_replicas: Option<u32> = None, OrAuto(int(0, redoubt_insync::MOST_REPLICAS as _));
     /// The master refuses writes while the in-sync set has fewer replicas than this. Redoubt's own.
     "min-sync-replicas" min_sync_replicas: u32 = 0, int(0, redoubt_insync::MOST_REPLICAS as _);
     /// With 2, the master refuses writes while its in-sync set has no replica in another `availability-zone`. Redoubt's own.
@@ -317,11 +317,11 @@ directives! {
     /// If set, the master replies without waiting for its in-sync replicas, but refuses writes while they lag by more milliseconds than this. Redoubt's own.
     "max-unacknowledged-ms" max_unacknowledged_ms: u32 = 0, int(0, redoubt_insync::LONGEST_UNACKNOWLEDGED_MS as _);
     /// A master that is alone in its in-sync set syncs its append-only file before it replies, so that a crash of its host loses no write. Redoubt's own.
-    "sync-when-alone" sync_when_alone: bool = false, YesNo;
+    "sync-when-alone" sync_when_alone: bool = true, YesNo;
     /// In a cluster, restores service after a power cut. Once all nodes of a shard's in-sync set are back with their data files, the node with the most data becomes master. Redoubt's own.
-    "recover-after-power-cut" recover_after_power_cut: bool = false, YesNo;
+    "recover-after-power-cut" recover_after_power_cut: bool = true, YesNo;
     /// Order in which Sentinel promotes replicas, lowest first; 0 never.
-    "replica-priority" | "slave-priority" replica_priority: u32 = 100, int(0, INT_MAX);
+    "replica-priority" | "slave-priority" replica_priority: u32 = redoubt_insync::USUAL_PRIORITY, int(0, INT_MAX);
     /// Lists this replica in what Sentinel reports.
     "replica-announced" replica_announced: bool = true, YesNo;
     /// Address that this replica tells its master, where it differs from that of its connection.
@@ -377,10 +377,10 @@ directives! {
     "cluster-port" [IMMUTABLE] cluster_port: u16 = 0, int(0, 65535);
     /// Milliseconds without an answer after which a node is suspected to be down; less than 20 count as 20.
     "cluster-node-timeout" cluster_node_timeout_ms: u64 = 15000, int(0, LONG_MAX);
-    /// A node is marked PFAIL once its host has refused bus connections for this many milliseconds. With 0, only `cluster-node-timeout` applies. Redoubt's own.
-    "cluster-down-on-refused" cluster_down_on_refused_ms: u32 = 0, int(0, INT_MAX);
+    /// A node is marked PFAIL once its host has refused bus connections for this many milliseconds. `auto` is 50 for a node with an in-sync set, and otherwise 0. With 0, only `cluster-node-timeout` applies. Redoubt's own.
+    "cluster-down-on-refused" cluster_down_on_refused_ms: Option<u32> = None, OrAuto(int(0, INT_MAX));
     /// A member of an in-sync set is replaced once its host's kernel has answered nothing for this many milliseconds, at least 100. With 0, only `cluster-node-timeout` applies. Redoubt's own.
-    "cluster-down-on-silent-host" cluster_down_on_silent_host_ms: u32 = 0, Silence;
+    "cluster-down-on-silent-host" cluster_down_on_silent_host_ms: u32 = redoubt_insync::DOWN_ON_SILENT_HOST_MS as u32, Silence;
     /// Milliseconds between a node's answer and the next PING; 0 derives them from the node timeout. For tests.
     "cluster-ping-interval" [HIDDEN] cluster_ping_interval_ms: u64 = 0, int(0, LONG_MAX);
     /// Node timeouts for which a replica may have been without its master and still take over; 0 for no limit.

@@ -3,6 +3,7 @@
 use redoubt_persist::rdb::RdbKey;
 
 use super::*;
+use crate::config::RejoinGuard;
 use crate::testing::Harness;
 
 const SAVED: &str = "5a5a5a5a5a5a5a5a5a5a5a5a5a5a5a5a5a5a5a5a";
@@ -33,7 +34,7 @@ fn a_master_that_forgot_refuses_writes_until_somebody_decides() {
 /// A node that was started with an RDB file of a master at offset 99.
 fn restarted(guard: bool) -> Harness {
     let mut h = Harness::new();
-    h.engine.settings.config.master_rejoin_guard = guard;
+    h.engine.settings.config.master_rejoin_guard = if guard { RejoinGuard::Yes } else { RejoinGuard::No };
     h.engine.figures.facts.process.run_id = "c0ffee".into();
     h.engine.running.now_ms = h.now_ms;
     let replid = ReplId::parse(SAVED.as_bytes()).expect("forty characters");
@@ -137,7 +138,7 @@ fn a_node_that_loads_its_own_file_takes_the_role_that_it_is_told() {
     // The node loads again as a replica, and is promoted before it has read the file's replication offset.
     h.engine.dataset.loading = Loading::Exclusive;
     h.engine.replication.load_from_start();
-    h.engine.settings.config.master_rejoin_guard = true;
+    h.engine.settings.config.master_rejoin_guard = RejoinGuard::Yes;
     assert_eq!(h.run("SLAVEOF NO ONE"), "+OK\r\n");
     h.engine.restore_history(&restored);
     assert!(h.run("INFO replication").contains("role:master\r\n"));
@@ -184,7 +185,7 @@ fn a_user_confirms_a_former_master_with_replicaof_no_one() {
     assert_eq!(h.run("REPLICAOF NO ONE"), "+OK\r\n");
     assert!(!waits(&mut h));
     let mut h = restarted(true);
-    h.engine.settings.config.master_rejoin_guard = false;
+    h.engine.settings.config.master_rejoin_guard = RejoinGuard::No;
     h.engine.configure_replication();
     assert!(!waits(&mut h));
 }

@@ -40,6 +40,8 @@ pub struct Shape {
     pub down_on_refused_ms: Option<u64>,
     /// Further lines of every node's configuration.
     pub lines: Vec<String>,
+    /// The nodes may begin automatic in-sync sets. Otherwise they have only those that their lines ask for.
+    pub has_defaults: bool,
 }
 
 impl Shape {
@@ -50,7 +52,13 @@ impl Shape {
 
     /// A cluster of these shards, with a node timeout of one second.
     pub fn mixed(shards: Vec<Vec<PathBuf>>) -> Shape {
-        Shape { shards, node_timeout_ms: 1_000, down_on_refused_ms: None, lines: Vec::new() }
+        Shape {
+            shards,
+            node_timeout_ms: 1_000,
+            down_on_refused_ms: None,
+            lines: Vec::new(),
+            has_defaults: false,
+        }
     }
 
     /// Adds a line to every node's configuration.
@@ -140,7 +148,7 @@ impl Cluster {
         let mut cluster = Cluster { nodes: Vec::new(), shape: shape.clone(), started: 0, scratch };
         for (shard, copy) in shape.seats() {
             let spec = adapt(cluster.nodes.len(), cluster.next_spec(&shape.shards[shard][copy]));
-            cluster.nodes.push(spec.start(&cluster.scratch).await?);
+            cluster.start_node(spec).await?;
         }
         Ok(cluster)
     }
@@ -148,6 +156,11 @@ impl Cluster {
     /// Starts one more node, empty and not joined. Returns its index.
     pub async fn add(&mut self, program: &Path) -> Result<usize> {
         let spec = self.next_spec(program);
+        self.start_node(spec).await
+    }
+
+    async fn start_node(&mut self, spec: ServerSpec) -> Result<usize> {
+        let spec = if self.shape.has_defaults { spec } else { spec.asynchronous_unless_stated() };
         self.nodes.push(spec.start(&self.scratch).await?);
         Ok(self.nodes.len() - 1)
     }

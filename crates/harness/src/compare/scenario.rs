@@ -374,11 +374,12 @@ impl Scenario {
         }
     }
 
-    /// The value that the scenario's own lines give a directive of Redoubt's nodes.
+    /// The value that the scenario's own lines give a directive of Redoubt's nodes. An automatic set has one replica.
     fn own_value(&self, mode: Mode, directive: &str) -> Option<usize> {
         self.node_config.iter().chain(self.redoubt_config(mode)).rev().find_map(|line| {
             let (name, value) = line.trim().split_once(' ')?;
-            value.trim().parse().ok().filter(|_| name.eq_ignore_ascii_case(directive))
+            let value = if value.trim().eq_ignore_ascii_case("auto") { "1" } else { value.trim() };
+            value.parse().ok().filter(|_| name.eq_ignore_ascii_case(directive))
         })
     }
 
@@ -399,8 +400,12 @@ impl Scenario {
     /// The scenario with `target-sync-replicas` among the lines of Redoubt's nodes, unless they have `target` anyway.
     pub fn with_target(&self, target: usize) -> Scenario {
         let mut scenario = self.clone();
-        for lines in [&mut scenario.sentinel.redoubt_config, &mut scenario.cluster.redoubt_config] {
-            lines.extend((target != self.usual_target()).then(|| format!("target-sync-replicas {target}")));
+        for (mode, lines) in [
+            (Mode::Sentinel, &mut scenario.sentinel.redoubt_config),
+            (Mode::Cluster, &mut scenario.cluster.redoubt_config),
+        ] {
+            let has = self.own_value(mode, SET_DIRECTIVES[0]).unwrap_or(self.usual_target());
+            lines.extend((target != has).then(|| format!("target-sync-replicas {target}")));
         }
         scenario
     }

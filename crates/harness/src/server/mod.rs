@@ -198,6 +198,13 @@ impl Server {
         self.launch().await
     }
 
+    /// Stops the server, and starts another program on its files.
+    pub async fn restart_as(&mut self, program: &Path) -> Result<()> {
+        self.terminate().await?;
+        self.spec.program = program.into();
+        self.launch().await
+    }
+
     /// Starts the server's process, without waiting until it answers.
     pub fn spawn(&mut self) -> Result<()> {
         self.frozen.store(false, Ordering::Relaxed);

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use super::Server;
 use super::log_pipe::LogPipe;
+use crate::binaries::is_ours;
 use crate::error::{LabError, Result};
 use crate::ports::PortLease;
 use crate::process::Process;
@@ -123,6 +124,12 @@ impl ServerSpec {
         self
     }
 
+    /// Turns Redoubt's automatic in-sync set off, unless the settings have a word on it. It would begin at a moment of its own.
+    pub(crate) fn asynchronous_unless_stated(self) -> ServerSpec {
+        let is_stated = self.texts().iter().any(|text| text.to_lowercase().contains("target-sync-replicas"));
+        if is_stated || !is_ours(&self.program) { self } else { self.line("target-sync-replicas 0") }
+    }
+
     /// Puts a subcommand before all arguments, for a program that needs one to act as a server.
     pub fn verb(self, verb: Option<&'static str>) -> ServerSpec {
         ServerSpec { verb, ..self }
@@ -178,8 +185,12 @@ impl ServerSpec {
     }
 
     fn has_bus(&self) -> bool {
+        self.texts().iter().any(|text| text.contains("cluster-enabled"))
+    }
+
+    fn texts(&self) -> &[String] {
         let (Settings::File(texts) | Settings::Options(texts)) = &self.settings;
-        texts.iter().any(|text| text.contains("cluster-enabled"))
+        texts
     }
 
     /// Writes the configuration file if there is one. Returns the command-line arguments.

@@ -16,11 +16,12 @@ impl Member {
             return false;
         }
         // Adopt the master's settings: a replica that missed the end of in-sync mode would start it again as a master.
-        let was_on = self.is_on() | std::mem::take(&mut self.has_left_set);
+        let has_left_set = std::mem::take(&mut self.has_left_set);
+        let former = if has_left_set { self.settings } else { self.membership.terms.settings };
         self.membership.learn(terms);
-        self.heard_lease_ms = None;
-        if was_on || terms.settings.is_on() {
-            self.adopt(terms.settings);
+        (self.heard_lease_ms, self.is_redirected) = (None, false);
+        if has_left_set || former.is_on() || terms.settings.is_on() {
+            self.adopt_from_record(terms.settings, former);
         }
         true
     }
@@ -36,8 +37,8 @@ impl Member {
             !self.is_on()
         };
         if is_news {
+            self.adopt_from_record(terms.settings, self.membership.terms.settings);
             self.membership.learn(terms);
-            self.adopt(terms.settings);
         }
         if terms.shard == self.membership.terms.shard {
             self.membership.data_epoch = terms.epoch;
@@ -57,7 +58,8 @@ impl Member {
     pub fn receipt(&self, offset: u64) -> Option<Receipt> {
         let offset = offset.min(self.limit_of_disk());
         let Zoning { own: zone, site, .. } = self.zoning;
-        let receipt = Receipt { copy: self.copy, offset, is_sick: self.sickness.is_some(), zone, site };
-        (self.is_on() && matches!(self.role, Role::Replica)).then_some(receipt)
+        let (is_sick, priority) = (self.sickness.is_some(), self.priority);
+        let receipt = Receipt { copy: self.copy, offset, is_sick, zone, site, priority };
+        (self.is_on() && priority > 0 && matches!(self.role, Role::Replica)).then_some(receipt)
     }
 }

@@ -3,7 +3,7 @@
 use super::{Member, Output, Provenance, Role};
 use crate::master_state::MasterState;
 use crate::mistakes::Mistake;
-use crate::{Beat, Ms, Order, Set, Settings, Step, Terms};
+use crate::{Ms, Order, Set, Settings, Step, Terms};
 
 impl Member {
     /// Applies a leader's order, at replication offset `end`. After an `Ask` the driver makes the node a
@@ -28,8 +28,11 @@ impl Member {
         }
         self.note_feeding(now, end);
         let is_repeated = epoch == self.membership.terms.epoch;
+        let is_automatic = self.is_automatic();
         match (step, &mut self.role) {
             (Step::Tell { .. }, Role::Serving(_) | Role::Plain) if is_repeated => {}
+            (&Step::End(why), _) if is_automatic && !is_repeated => self.end_set(epoch, end, why),
+            (Step::End(_), _) => return Err("this node has no automatic in-sync set".into()),
             (Step::Widen, Role::Serving(master_state)) if is_repeated => master_state.widen(now),
             (&Step::SilentHost(replica), Role::Serving(master_state)) if is_repeated => {
                 master_state.note_silent_host(replica)
@@ -90,30 +93,36 @@ impl Member {
         let knows_nothing = self.provenance == Provenance::Restored && !self.settings.is_on();
         // The end of a set that never began only releases the master. Its directives may ask for one again by now.
         let is_release = self.shard != 0 && !settings.is_on() && !self.is_on();
-        if self.is_waiting() && !is_release || knows_nothing {
-            self.adopt(settings);
+        if self.is_waiting() && !is_release || knows_nothing || self.settings.is_automatic {
+            self.adopt_from_record(settings, self.membership.terms.settings);
         }
         let master_state = MasterState::new(self.copy, now, end, waits_until, self.planted);
         self.take_role(Role::Serving(Box::new(master_state)));
     }
 
     fn take_record(&mut self, terms: Terms, set: &Set) {
+        let begins = !self.is_on();
         let Role::Serving(master_state) = &mut self.role else { return };
+        let was_alone = master_state.set.replicas() == 0;
         self.membership.serve(terms);
         self.solitude.answer();
-        self.provenance = Provenance::Trusted;
+        (self.provenance, self.is_damaged) = (Provenance::Trusted, false);
         master_state.told(terms, set, &mut self.outputs);
         let (epoch, replicas) = (terms.epoch, master_state.replica_names().join(", "));
         let line = if !terms.settings.is_on() {
-            self.outputs
-                .extend([Output::Kept(u64::MAX - 1), Output::Beat(Beat { terms, ..Beat::default() })]);
-            self.take_role(Role::Plain);
+            self.release_replies();
             Output::Notice(format!(
                 "The in-sync set has ended with epoch {epoch}: replication is asynchronous"
             ))
+        } else if begins && terms.settings.is_automatic {
+            Output::Notice(format!("An in-sync set begins with epoch {epoch} (target-sync-replicas auto)"))
         } else if replicas.is_empty() {
             Output::Warning(format!(
                 "This master is alone in the in-sync set of epoch {epoch}: no node can take over until a replica has joined"
+            ))
+        } else if was_alone && terms.settings.is_automatic {
+            Output::Notice(format!(
+                "Writes are protected: the in-sync set of epoch {epoch} has this master and {replicas}"
             ))
         } else {
             Output::Notice(format!("The in-sync set of epoch {epoch} has this master and {replicas}"))

@@ -26,6 +26,12 @@ pub struct Summary {
     pub awaits_restore: bool,
     /// Only the node's disk vouches for its copy.
     pub has_rebooted: bool,
+    /// The node has loaded only the sound part of its files.
+    pub is_damaged: bool,
+    /// As a master, the node takes an automatic set.
+    pub is_automatic: bool,
+    /// The node's directives keep it out of a set as a replica.
+    pub is_barred: bool,
 }
 
 impl Summary {
@@ -49,6 +55,9 @@ impl Member {
             is_sealed: self.has_yielded() && self.paused && is_drained,
             awaits_restore: self.provenance == Provenance::Restored,
             has_rebooted: self.has_rebooted(),
+            is_damaged: self.is_damaged,
+            is_automatic: self.settings.is_automatic,
+            is_barred: self.priority == 0,
         }
     }
 
@@ -78,7 +87,7 @@ impl Member {
         }
         if self.is_on() {
             self.replace_copy(copy);
-            self.has_left_set = true;
+            self.has_left_set = !self.is_automatic();
         }
         self.membership = Membership::unknown(self.settings);
         self.configure(self.settings);
@@ -90,6 +99,7 @@ impl Member {
         if epoch <= self.membership.terms.epoch || settings.is_on() == self.is_on() {
             return;
         }
+        let former = self.membership.terms.settings;
         (self.membership.terms.settings, self.membership.terms.shard) = (settings, self.shard);
         if settings.is_on() {
             // The epoch stays: only a master that was told the record, or its replica, may know it (rule 10).
@@ -99,7 +109,7 @@ impl Member {
             return;
         }
         self.membership.learn(Terms { epoch, ..self.membership.terms });
-        self.adopt(settings);
+        self.adopt_from_record(settings, former);
         if self.guards_keys() {
             self.take_role(Role::Plain);
         }

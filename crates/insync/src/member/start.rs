@@ -32,6 +32,7 @@ impl Member {
         if let Some(copy) = start.origin.copy(random) {
             self.replace_copy(copy);
         }
+        self.is_damaged = start.repair == Repair::KeepDamagedFiles;
         // These exclude each other and a restore: damage refutes a claim, and a restore has no claim and loads no damaged file.
         if start.repair == Repair::KeepDamagedFiles && !self.is_on() {
             self.provenance = Provenance::Damaged;
@@ -55,6 +56,7 @@ impl Member {
 
     /// Records that this replica has its master's data and follows its stream.
     pub fn note_synchronised(&mut self) {
+        self.is_damaged = false;
         self.provenance.end(Provenance::Damaged);
     }
 

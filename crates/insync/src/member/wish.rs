@@ -70,12 +70,14 @@ impl Member {
     /// The number of replicas that the in-sync set should have. A master that needs a successor adds a spare, if its
     /// successor would otherwise have too few. If that needs a second zone, all spares join, since it is not known yet.
     pub(super) fn target(&self) -> u32 {
-        let spreads = self.needs_successor() && self.zoning.needs_second && self.settings.is_on();
+        let wanted = self.wanted();
+        let spreads = (self.needs_successor() && self.zoning.needs_second && wanted.is_on())
+            || self.named_successor().is_some();
         if spreads || self.is_leaving_site() || self.master_state().is_some_and(MasterState::is_wide) {
             return crate::MOST_REPLICAS;
         }
-        let floor = if self.needs_successor() && self.settings.min > 0 { self.settings.min + 1 } else { 0 };
-        self.settings.replicas().max(floor).min(crate::MOST_REPLICAS)
+        let floor = if self.needs_successor() && wanted.min > 0 { wanted.min + 1 } else { 0 };
+        wanted.replicas().max(floor).min(crate::MOST_REPLICAS)
     }
 
     /// The record that this master asks for. Its last replica stays in the set until its disk can stand in for that.
@@ -91,11 +93,11 @@ impl Member {
         match &self.role {
             Role::Serving(master_state) => {
                 // Only a later record ends the doubt whether a leader has taken up a wish to be alone.
-                master_state.wish(self.settings, self.target(), self.paused, self.solitude.was_asked())
+                master_state.wish(self.wanted(), self.target(), self.paused, self.solitude.was_asked())
             }
             _ if self.is_unfit_master() => None,
-            Role::Plain | Role::Waiting if self.settings.is_on() && !self.is_on() => {
-                Some(Wish { set: [self.copy].into_iter().collect(), settings: self.settings })
+            Role::Plain | Role::Waiting if self.wanted().is_on() && !self.is_on() => {
+                Some(Wish { set: [self.copy].into_iter().collect(), settings: self.wanted() })
             }
             _ => None,
         }

@@ -7,6 +7,9 @@
 //! They do not while a member's node is away, is loading, or has come back without its file: that node may still have
 //! every write. A spare may have synced later than all of them, so it is waited for too: while it loads, and for
 //! [`PATIENCE_MS`] if it is away.
+//!
+//! An automatic set does not ask for the file: a member's node may be back with a snapshot, or with nothing. Redis would serve
+//! then. It would not start from damaged files, which may hold more than the node could load, so those still need a person.
 
 use super::{Mistake, Node, Obstacle, PATIENCE_MS, Plan, View};
 use crate::{CopyId, Holding, Ms, Set};
@@ -104,7 +107,19 @@ impl<K: Copy + PartialEq> View<K> {
             let mut with_file = self.loaded().filter(|node| node.holding.copy.has_file_of(copy));
             with_file.any(|node| node.listed_copy == Some(copy) || self.roster.unplaced.contains(copy))
         };
-        self.roster.copies.iter().copied().filter(|copy| !is_back(*copy)).collect()
+        let is_awaited =
+            |copy: &CopyId| !is_back(*copy) && !(self.roster.is_automatic && self.is_node_back(*copy));
+        self.roster.copies.iter().copied().filter(is_awaited).collect()
+    }
+
+    /// Whether the node that has held `copy` is back without damage. If the record lacks its address, all nodes have to be.
+    fn is_node_back(&self, copy: CopyId) -> bool {
+        let is_sound = |node: &Node<K>| !node.is_loading && !node.holding.is_damaged;
+        if self.roster.unplaced.contains(copy) {
+            return self.absent.is_empty() && self.nodes.iter().all(is_sound);
+        }
+        let is_overlooked = self.planted.is(Mistake::RecoversWithoutMember);
+        self.nodes.iter().any(|node| (node.listed_copy == Some(copy) || is_overlooked) && is_sound(node))
     }
 
     fn newest_known_epoch(&self) -> u64 {

@@ -39,6 +39,8 @@ pub enum Mistake {
     RecoversTooEarly,
     /// A restarted master goes on, whatever the other members hold.
     TrustsRestartedMaster,
+    /// An automatic set goes on with the fullest copy while the node of a member is still away.
+    RecoversWithoutMember,
 }
 
 /// The part of a record that the planner reads. The default stands for no record.
@@ -55,6 +57,8 @@ pub struct Roster {
     pub unplaced: Set,
     /// T, the timeout for a replica's acknowledgement.
     pub ack_timeout_ms: Ms,
+    /// The set is automatic (rule 15).
+    pub is_automatic: bool,
 }
 
 /// A node in reach, by its last report. `K` is the caller's key for a node.
@@ -115,6 +119,7 @@ impl<A: PartialEq> From<&Record<A>> for Roster {
             copies: holders().map(|holder| holder.copy).collect(),
             unplaced: holders().filter(|holder| !is_placed(holder)).map(|holder| holder.copy).collect(),
             ack_timeout_ms: record.ack_timeout_ms,
+            is_automatic: record.settings.is_automatic,
         }
     }
 }

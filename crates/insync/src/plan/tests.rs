@@ -19,6 +19,7 @@ fn node(key: char, offset: u64) -> Node<char> {
         is_restored: false,
         may_differ: false,
         has_rebooted: false,
+        is_damaged: false,
     };
     Node { listed_copy: (key != 'c').then_some(copy(key)), ..Node::new(key, holding) }
 }
@@ -52,6 +53,7 @@ fn view(nodes: &[Node<char>]) -> View<char> {
         copies: vec![copy('a'), copy('b')],
         unplaced: Set::default(),
         ack_timeout_ms: T,
+        is_automatic: false,
     };
     let absent = "abc".chars().filter(|key| nodes.iter().all(|node| node.key != *key)).collect();
     View { absent, ..View::new(roster, nodes.to_vec()) }

@@ -37,6 +37,8 @@ pub struct Evidence {
 pub struct Directives {
     /// `target-sync-replicas` is above 0.
     pub asks_for_set: bool,
+    /// `target-sync-replicas auto`.
+    pub is_automatic: bool,
     /// `aof-load-truncated`.
     pub cuts_torn_end: bool,
     /// The node is a cache: it writes no data files, and deletes those that it gets from a master.

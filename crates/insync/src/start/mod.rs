@@ -16,7 +16,7 @@
 //! | | a damaged `nodes.conf` | takes the copy in `nodes.conf.insync`; without a sound one it has no id, and exits |
 //! | its votes | a damaged `nodes.conf.insync` | sets the file aside, and has lost its seats |
 //! | its master | a damaged `dump.rdb.replica` | takes it that its data may differ |
-//! | `judge` | a damaged `dump.rdb.insync` | sets the file aside if it wants a set; otherwise it exits |
+//! | `judge` | a damaged `dump.rdb.insync` | sets the file aside and waits, if it wants a set or takes an automatic one; otherwise it exits |
 //! | `judge`, if it had or wants a set | no claim from a shutdown that fits the length of the append-only file | cuts off a last write that has lost its checksum, within the limits of docs/troubleshooting.md |
 //! | `judge`, if the data turn out damaged | a declared restore | exits |
 //! | | that it had a set | loads the sound part |
@@ -129,7 +129,7 @@ pub enum Repair {
 /// # Errors
 /// A person has to look at the node.
 pub fn judge(found: &Evidence) -> Result<Plan, MayHaveSet> {
-    if found.memory == File::Damaged && !found.directives.asks_for_set {
+    if found.memory == File::Damaged && !found.directives.asks_for_set && !found.directives.is_automatic {
         return Err(MayHaveSet);
     }
     let on_damage = match found.directives {

@@ -73,7 +73,8 @@ fn cases() -> Vec<Case> {
                 cases.extend((0..32).map(|bits| {
                     let [asks_for_set, cuts_torn_end, keeps_nothing, is_restore, is_master] =
                         [1, 2, 4, 8, 16].map(|bit| bits & bit != 0);
-                    let directives = Directives { asks_for_set, cuts_torn_end, keeps_nothing };
+                    let directives =
+                        Directives { asks_for_set, is_automatic: false, cuts_torn_end, keeps_nothing };
                     Case { end, data, held, memory, mark, directives, is_restore, is_master }
                 }));
             }

@@ -336,6 +336,9 @@ const STATES: &[&str] = &[
     "insync_restore",
     "insync_reboot",
     "insync_ask",
+    "insync_auto",
+    "insync_join",
+    "insync_files",
     "sentinel_state_save_status",
 ];
 
@@ -374,6 +377,8 @@ const LEFT_OUT: &[&str] = &[
     "insync_set",
     "insync_wanted",
     "insync_wanted_settings",
+    "insync_settings",
+    "master_handover_to",
     "insync_site",
     "insync_serving_site",
     "master_data_time_ms",

@@ -12,8 +12,7 @@ use crate::role::{Directives, Input};
 
 const SET: &[u8] = b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$1\r\nv\r\n";
 const PING: &[u8] = b"*1\r\n$4\r\nPING\r\n";
-const ONE: Settings =
-    Settings { target: 1, min: 0, max_unacknowledged_ms: 0, serving: redoubt_insync::Site::NONE };
+const ONE: Settings = Settings { is_automatic: false, ..Settings::AUTOMATIC };
 /// The epoch of the former master's data. Its successor serves two epochs later.
 const EPOCH: u64 = 5;
 

@@ -40,6 +40,7 @@ pub fn title(entry: &Entry) -> &'static str {
         Event::VipMoved { .. } => "Move of the virtual IP",
         Event::Damaged { .. } => "Damaged file",
         Event::KeysDiffer { .. } => "Other keys than the master",
+        Event::SetEnded { .. } => "End of the in-sync set",
         Event::SlotsLost { .. } => "Loss of a shard",
         Event::Backup { .. } => "Backup",
         Event::SetRaised { .. } => "Size of the in-sync set",

@@ -10,8 +10,13 @@ use redoubt_admin::terminal::joined;
 use redoubt_admin::{Admin, Result, error};
 
 /// Whether both nodes support CLUSTER MIGRATESLOTS and run the same server software. Implementations share the command,
-/// but not the protocol between the nodes.
-pub(super) fn is_possible(source: &Node, target: &Node) -> Result<bool> {
+/// but not the protocol between the nodes. A shard with an automatic set moves slots key by key with one that gets no set.
+pub(super) fn is_possible(admin: &Admin, source: &Node, target: &Node) -> Result<bool> {
+    for (one, other) in [(source, target), (target, source)] {
+        if one.wants_set()? && !other.gets_set(admin)? && one.is_automatic()? {
+            return Ok(false);
+        }
+    }
     let is_redoubt = |node: &Node| node.link.info("INFO server").map(|info| !info.redoubt_version.is_empty());
     Ok(exports(source)?.is_some() && exports(target)?.is_some() && is_redoubt(source)? == is_redoubt(target)?)
 }

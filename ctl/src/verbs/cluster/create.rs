@@ -161,13 +161,14 @@ fn build(admin: &Admin, survey: &mut Survey, parts: &[Part]) -> Result {
 
 /// Waits until a master that asks for an in-sync set has it, with as many of its `replicas` as it wants.
 pub(super) fn until_set_is_whole(admin: &Admin, master: &Node, replicas: usize) -> Result {
-    if !master.wants_set()? {
+    let wants_set = if replicas > 0 { master.gets_set(admin)? } else { master.wants_set()? };
+    if !wants_set {
         return Ok(());
     }
     admin.out.say(format_args!(">>> Waiting for the in-sync set of {master}"));
     admin.wait(|| {
         let set = fields(&master.link.call("CLUSTER INSYNC")?);
-        let wanted = field(&set, "target-sync-replicas").parse().unwrap_or(0).min(replicas);
+        let wanted = field(&set, "target-sync-replicas").parse().unwrap_or(1).min(replicas);
         let is_whole = field(&set, "state") == "on" && field(&set, "copies").split(' ').count() > wanted;
         let why = set.get("why").map_or("its replicas have not joined", String::as_str);
         Ok((!is_whole).then(|| format!("the in-sync set of {master} is not complete: {why}")))

@@ -17,6 +17,9 @@ use redoubt_admin::link::nodes::{Seen, look};
 use redoubt_admin::link::{Address, Batch, Link, fields, items, text};
 use redoubt_admin::{Admin, Result, error};
 
+/// The time in which an automatic set begins, if it can.
+const AUTOMATIC_SET_BEGINS: Duration = Duration::from_secs(5);
+
 /// A cluster node that answers our queries.
 pub(super) struct Node {
     pub link: Link,
@@ -128,6 +131,21 @@ impl Node {
     /// Whether the node has an in-sync set, or asks for one.
     pub fn wants_set(&self) -> Result<bool> {
         Ok(self.link.info("INFO replication")?.wants_set())
+    }
+
+    /// Whether the node takes an automatic in-sync set.
+    pub fn is_automatic(&self) -> Result<bool> {
+        Ok(self.link.info("INFO replication")?.takes_automatic_set())
+    }
+
+    /// Like [`Node::wants_set`], after an automatic set has had the time to begin.
+    pub fn gets_set(&self, admin: &Admin) -> Result<bool> {
+        let until = Instant::now() + AUTOMATIC_SET_BEGINS;
+        admin.wait_for_work(|| {
+            let waits = Instant::now() < until && self.is_automatic()? && !self.wants_set()?;
+            Ok(waits.then(|| format!("{self} has no in-sync set yet.")))
+        })?;
+        self.wants_set()
     }
 
     /// Whether this master continues the history of another one, as a promoted replica does.

@@ -58,7 +58,7 @@ impl<'a> Plan<'a> {
                     "{target} holds stray keys of slot {slot}. Run `redoubtctl cluster fix --cluster-search-multiple-owners` first."
                 ));
             }
-            let is_atomic = !how.key_by_key && atomic::is_possible(source, target)?;
+            let is_atomic = !how.key_by_key && atomic::is_possible(admin, source, target)?;
             let way = if is_atomic { "atomically" } else { "key by key" };
             admin
                 .out

@@ -149,8 +149,8 @@ impl<'a> Removal<'a> {
         }
         if deployment.mode != Mode::Sentinel {
             let staying = self.nodes(false).count();
-            let has_set =
-                deployment.mode == Mode::Cluster && deployment.masters().any(|it| deployment.has_set(it));
+            let is_strict = |it: &Node| deployment.has_set(it) && !it.member.info.takes_automatic_set();
+            let has_set = deployment.mode == Mode::Cluster && deployment.masters().any(is_strict);
             return (has_set && staying < 3 && self.leaving.iter().any(|member| member.answers())).then(|| {
                 format!(
                     "Only {staying} nodes would be left, and an in-sync set needs three to survive the loss of one. Add a node \

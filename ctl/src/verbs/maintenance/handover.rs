@@ -135,7 +135,7 @@ pub fn successor<'a>(
 pub fn step(deployment: &Deployment, successor: &Node) -> String {
     let master = deployment.master_of(successor.shard);
     let mut step = format!("Hand the master role from {} to {}", master.member, successor.member);
-    if !deployment.can_take_over(successor) {
+    if needs_raise(deployment, successor) {
         let size = usual_size(deployment, master);
         step += &format!(", with {SET_SIZE} raised from {size} meanwhile");
     }
@@ -181,7 +181,7 @@ pub fn hand_over(ctl: &Ctl, to: &Address, choice: Choice) -> Result<Address> {
     let only = Move { from, to };
     only.announce(ctl);
     let move_master = || Ok(only.outcome(&move_masters(ctl, &[only], choice)?)?.member.address.clone());
-    if deployment.can_take_over(successor) {
+    if !needs_raise(&deployment, successor) {
         return move_master();
     }
     // Only a member of the in-sync set takes over, and the master picks the members. So the set grows to hold all replicas.
@@ -208,6 +208,12 @@ pub fn hand_over(ctl: &Ctl, to: &Address, choice: Choice) -> Result<Address> {
         Err(why) => Err(Error::all(moved.err().into_iter().chain([why]))
             .advise(format_args!("Run `CONFIG SET {SET_SIZE} {former_size}` on the master."))),
     }
+}
+
+/// Whether the set has to grow before this replica can take over. An automatic one does that by itself, or ends.
+fn needs_raise(deployment: &Deployment, successor: &Node) -> bool {
+    let master = deployment.master_of(successor.shard);
+    !deployment.can_take_over(successor) && !master.member.info.takes_automatic_set()
 }
 
 /// The size that the operator has given the in-sync set of a master.

@@ -161,8 +161,9 @@ pub fn as_text(deployment: &Deployment, findings: &[Finding], in_full: bool) -> 
         let places = if deployment.zones().is_empty() { "host" } else { "host or zone" };
         lines.push(format!("[OK] No findings. The deployment survives the loss of any one {places}."));
     }
-    if !deployment.masters().all(|master| master.member.info.wants_set() || !master.member.answers()) {
+    if let Some((master, why)) = deployment.unprotected() {
         lines.push("Replication is asynchronous, so a failover can lose the latest writes.".into());
+        lines.push(wrapped("***", &printable(&format!("{master} has no in-sync set: {why}."))));
     }
     lines.extend(deployment.skipped_checks().iter().map(|note| wrapped("***", note)));
     lines.extend(other_masters(deployment));

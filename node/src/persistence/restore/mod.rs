@@ -1,7 +1,7 @@
 //! A declared restore: a person has chosen the data that this master starts with.
 //!
 //! A master that returns with less is usually a victim, and its replicas take over. So a restore has to be declared: by `--restore`, by
-//! a *marker* file, or by a snapshot that was swapped after the shutdown (`seal.rs`). The marker's name says which files are meant:
+//! a *marker* file, or by files that were swapped after the shutdown (`seal.rs`). The marker's name says which files are meant:
 //!
 //! ```text
 //! dump.rdb.restore                         the snapshot, even if there is an append-only file
@@ -139,6 +139,9 @@ impl Restore {
             return Ok((by_option || seal::is_broken(config)).then_some(from_snapshot));
         }
         let folder = config.dir.join(&config.appenddirname);
+        if !by_option && seal::has_other_base(config) {
+            return Ok(Some(Restore { dataset: usual, marker: of_folder }));
+        }
         Ok(by_option.then(|| {
             // An append-only folder that was put back with its old times is older than the node's own last snapshot,
             // but is still the one to restore.

@@ -3,11 +3,12 @@
 //! An operator who stops a node and puts a backup in place of its snapshot means a restore, even without saying so. The
 //! seal lets the next start see that. It exists only from a shutdown to the end of the next start, so a crash never
 //! leaves one that is out of date. Another program may have run in the folder meanwhile, but its snapshots are younger
-//! than the seal.
+//! than the seal. A node with an automatic set also names the base of its append-only file, in a note that 0.5 skips.
 //!
 //! ```text
 //! time 1766077200
 //! snapshot 1204 9127734561209871
+//! #= base 88 5512093377410266
 //! ```
 
 use std::fs::File;
@@ -36,7 +37,11 @@ pub(super) struct Seal {
     pub time: i64,
     /// The [`fingerprint`] of the snapshot, if there was one.
     pub snapshot: Option<(u64, u64)>,
+    /// The same of the append-only file's base.
+    pub base: Option<(u64, u64)>,
 }
+
+const BASE_NOTE: &str = "#= base ";
 
 pub(super) fn path(config: &Config) -> PathBuf {
     config.dir.join(format!("{}.seal", config.dbfilename))
@@ -44,7 +49,11 @@ pub(super) fn path(config: &Config) -> PathBuf {
 
 /// The length and the checksum of the node's snapshot, if it can be read.
 pub fn fingerprint(config: &Config) -> Option<(u64, u64)> {
-    let file = File::open(rdb_file(config)).ok()?;
+    fingerprint_of(&rdb_file(config))
+}
+
+fn fingerprint_of(path: &Path) -> Option<(u64, u64)> {
+    let file = File::open(path).ok()?;
     let (length, mut checksum) = (file.metadata().ok()?.len(), [0; 8]);
     file.read_exact_at(&mut checksum, length.checked_sub(8)?).ok()?;
     Some((length, u64::from_le_bytes(checksum)))
@@ -61,17 +70,30 @@ pub(super) fn is_intact(config: &Config) -> bool {
 
 /// Whether a sound snapshot was put there after the node's shutdown. A seal that is missing or damaged proves nothing.
 pub(super) fn is_broken(config: &Config) -> bool {
-    let Some(seal) = read(config) else { return false };
-    let Some((length, _)) = fingerprint(config).filter(|found| Some(*found) != seal.snapshot) else {
-        return false;
-    };
+    read(config).is_some_and(|seal| is_swapped(&rdb_file(config), seal.snapshot, seal.time))
+}
+
+/// Whether an append-only file with another sound base was put there after the node's shutdown.
+pub(super) fn has_other_base(config: &Config) -> bool {
+    let found = read(config).filter(|seal| seal.base.is_some()).zip(base_file(config));
+    found.is_some_and(|(seal, path)| is_swapped(&path, seal.base, seal.time))
+}
+
+fn base_file(config: &Config) -> Option<PathBuf> {
+    let folder = config.aof_folder().ok()?;
+    Some(folder.path_of(folder.manifest().base()?))
+}
+
+/// Whether the snapshot at `path` is sound, is not the `own` one, and was made before the shutdown at `sealed_at`.
+fn is_swapped(path: &Path, own: Option<(u64, u64)>, sealed_at: i64) -> bool {
+    let Some((length, _)) = fingerprint_of(path).filter(|found| Some(*found) != own) else { return false };
     // The node's own snapshot looks like another one too, once its end is damaged.
-    let is_sound = || match Trailer::of_file(&rdb_file(config)) {
+    let is_sound = || match Trailer::of_file(path) {
         Ok(Trailer::Right) => true,
-        Ok(Trailer::Absent) => seal.snapshot.is_none_or(|(own, _)| own != length),
+        Ok(Trailer::Absent) => own.is_none_or(|(own, _)| own != length),
         Ok(Trailer::Wrong) | Err(_) => false,
     };
-    creation_time(&rdb_file(config)).is_some_and(|time| time <= seal.time) && is_sound()
+    creation_time(path).is_some_and(|time| time <= sealed_at) && is_sound()
 }
 
 /// The creation time that the snapshot at `path` records, as a Unix time in seconds.
@@ -99,15 +121,18 @@ impl Seal {
             [length, checksum] => Some((length.parse().ok()?, checksum.parse().ok()?)),
             _ => return None,
         };
+        let base = text.lines().find_map(|line| line.strip_prefix(BASE_NOTE)?.split_once(' '));
+        let base = base.and_then(|(length, checksum)| length.parse().ok().zip(checksum.parse().ok()));
         // Require the final line break: a seal that was cut off in its last number would name another snapshot.
-        text.ends_with('\n').then_some(Seal { time: time.parse().ok()?, snapshot })
+        text.ends_with('\n').then_some(Seal { time: time.parse().ok()?, snapshot, base })
     }
 
     pub(super) fn text(&self) -> String {
         let snapshot =
             self.snapshot.map_or("none".into(), |(length, checksum)| format!("{length} {checksum}"));
         let purpose = "# The snapshot that this node left at its shutdown. Another one in its place counts as a restore.";
-        format!("{purpose}\ntime {}\nsnapshot {snapshot}\n", self.time)
+        let base = self.base.map(|(length, checksum)| format!("{BASE_NOTE}{length} {checksum}\n"));
+        format!("{purpose}\ntime {}\nsnapshot {snapshot}\n{}", self.time, base.unwrap_or_default())
     }
 }
 
@@ -122,7 +147,9 @@ pub(crate) fn seal_snapshot(core: &Core) {
     if replication.is_starting() || !has_peers || is_cut(core) {
         return;
     }
-    let seal = Seal { time: clock::unix_ms() / 1000, snapshot: fingerprint(config) };
+    let base = base_file(config).filter(|_| config.appendonly && replication.feed.insync.is_automatic());
+    let base = base.and_then(|path| fingerprint_of(&path));
+    let seal = Seal { time: clock::unix_ms() / 1000, snapshot: fingerprint(config), base };
     let may_be_unread = seal.snapshot.is_none() && !matches!(rdb_file(config).try_exists(), Ok(false));
     if may_be_unread || (seal.snapshot.is_none() && !config.appendonly) {
         return;

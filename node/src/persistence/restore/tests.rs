@@ -41,7 +41,7 @@ impl Disk {
     }
 
     fn seal(&self, time: i64) {
-        self.put("dump.rdb.seal", Seal { time, snapshot: fingerprint(&self.config) }.text());
+        self.put("dump.rdb.seal", Seal { time, snapshot: fingerprint(&self.config), base: None }.text());
     }
 
     /// Begins a start, and returns what it restores.
@@ -160,6 +160,26 @@ fn only_an_older_snapshot_beside_a_whole_seal_counts_as_swapped() {
     disk.put("dump.rdb.seal", STORED_SEAL);
     disk.restores_once(false, Dataset::Snapshot);
     assert_eq!(Seal::parse(STORED_SEAL).unwrap().text(), STORED_SEAL);
+}
+
+#[test]
+fn a_swapped_append_only_file_counts_if_the_seal_names_another_base() {
+    let disk = Disk::new(true);
+    disk.put(MANIFEST, "file appendonly.aof.1.base.rdb seq 1 type b\n");
+    let put_base = |value| {
+        let (snapshot, base) = (disk.put_snapshot(value), fingerprint(&disk.config));
+        fs::rename(snapshot, disk.config.dir.join("appendonlydir/appendonly.aof.1.base.rdb")).unwrap();
+        base
+    };
+    let seal = Seal { time: 100, snapshot: None, base: put_base(1) };
+    let stored = include_str!("../../../tests/stored/automatic/dump.rdb.seal");
+    assert_eq!(redoubt_wire::checksum::add(&Seal::parse(stored).unwrap().text()), stored);
+    disk.put("dump.rdb.seal", seal.text());
+    assert_eq!(disk.start(false), None, "it is the node's own");
+    put_base(2);
+    disk.restores_once(false, Dataset::AppendOnly);
+    disk.seal(100);
+    assert_eq!(disk.start(false), None, "the node had no automatic set");
 }
 
 #[test]

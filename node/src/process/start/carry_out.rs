@@ -22,6 +22,9 @@ impl Found {
     /// Tells a new engine what holds before any client can reach it.
     pub fn set_up(&self, engine: &mut Engine) {
         engine.start_insync(self.evidence.terms());
+        if self.evidence.memory == start::File::Damaged {
+            engine.replication.feed.insync.doubt_membership();
+        }
         if self.evidence.is_restore {
             engine.replication.declare_restore();
             engine.settle_stream();

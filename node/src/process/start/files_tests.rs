@@ -4,7 +4,7 @@ use std::fs;
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 
-use redoubt_engine::config::{Config, MasterAddress};
+use redoubt_engine::config::{Config, MasterAddress, RejoinGuard};
 use redoubt_insync::CopyId;
 use redoubt_insync::start::{File, Origin, Repair};
 use redoubt_wire::checksum;
@@ -79,7 +79,7 @@ async fn a_member_starts_with_any_of_its_files_absent_or_damaged_and_loses_none(
         let config = Config {
             dir: dir.path().into(),
             appendonly: true,
-            target_sync_replicas: 1,
+            target_sync_replicas: Some(1),
             replicaof,
             ..Config::default()
         };
@@ -104,15 +104,17 @@ async fn a_member_starts_with_any_of_its_files_absent_or_damaged_and_loses_none(
 }
 
 #[tokio::test]
-async fn a_damaged_record_is_set_aside_only_if_the_directives_ask_for_a_set() {
+async fn a_damaged_record_is_set_aside_only_if_the_directives_allow_a_set() {
     let sound = checksum::add("terms 1/500/1,0,0\n");
-    for damaged in [sound.replace("terms ", "terms 4"), "foreign text\n".into()] {
+    for (damaged, target_sync_replicas) in
+        [(sound.replace("terms ", "terms 4"), Some(1)), ("foreign text\n".into(), None)]
+    {
         let dir = tempfile::tempdir().unwrap();
-        let config = Config { dir: dir.path().into(), ..Config::default() };
+        let config = Config { dir: dir.path().into(), target_sync_replicas: Some(0), ..Config::default() };
         fs::write(Memory::path(&config), damaged).unwrap();
         let refusal = start(&config).unwrap_err();
         assert!(refusal.contains("dump.rdb.insync: it") && refusal.contains("checksum"), "{refusal}");
-        assert_eq!(start(&Config { target_sync_replicas: 1, ..config }).unwrap().memory, Memory::default());
+        assert_eq!(start(&Config { target_sync_replicas, ..config }).unwrap().memory, Memory::default());
         assert_eq!(redoubt_wire::damaged::count(dir.path()), 1);
     }
 }
@@ -120,7 +122,8 @@ async fn a_damaged_record_is_set_aside_only_if_the_directives_ask_for_a_set() {
 #[test]
 fn a_file_that_cannot_be_looked_at_is_no_absence() {
     let dir = tempfile::tempdir().unwrap();
-    let config = Config { dir: dir.path().to_path_buf(), master_rejoin_guard: true, ..Config::default() };
+    let config =
+        Config { dir: dir.path().to_path_buf(), master_rejoin_guard: RejoinGuard::Yes, ..Config::default() };
     let none = read(&config).unwrap();
     assert!(none.is_empty() && !none.plan.is_guarded);
     for name in ["dump.rdb", "dump.rdb.lineage"] {

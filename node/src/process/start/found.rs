@@ -47,6 +47,7 @@ impl Found {
         let evidence = Evidence {
             directives: Directives {
                 asks_for_set: config.insync().is_on(),
+                is_automatic: config.insync().is_automatic,
                 cuts_torn_end: config.aof_load_truncated,
                 keeps_nothing: !config.appendonly && config.save.is_empty() && config.rdb_del_sync_files,
             },
@@ -57,7 +58,7 @@ impl Found {
             },
             is_restore: restore.is_some(),
             is_master: config.replicaof.is_none(),
-            has_lineage: config.master_rejoin_guard && lineage_file::exists(config)?,
+            has_lineage: config.guards_rejoin(true) && lineage_file::exists(config)?,
             memory: file,
             mark: mark.proof(),
             has_rebooted: mark.has_rebooted(config),

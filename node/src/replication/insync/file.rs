@@ -9,13 +9,15 @@
 //! terms 12/500/1,0,0
 //! copy 5f0c9a1e77b2d403 appendonly
 //! ```
+//!
+//! The terms of an automatic set are written as off, with the note `#= automatic`. So 0.5 starts on the file, without a set.
 
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use redoubt_engine::config::Config;
-use redoubt_insync::{CopyId, Terms, start};
+use redoubt_insync::{CopyId, Settings, Terms, start};
 use redoubt_replication::past::{NOTE, Past};
 use redoubt_wire::checksum::{self, Damage};
 use redoubt_wire::damaged::{self, Found};
@@ -162,6 +164,7 @@ impl Memory {
     fn take(&mut self, words: &[&str]) -> Option<()> {
         match words {
             [] => {}
+            [NOTE, "automatic"] => self.terms.settings = Settings::AUTOMATIC,
             [NOTE, note @ ..] => _ = Past::take(&mut self.past, note),
             ["terms", terms] => self.terms = Terms::parse(terms)?,
             ["copy", copy, "appendonly"] => self.claim = Some((CopyId::parse(copy)?, Holder::AppendOnly)),
@@ -203,7 +206,11 @@ impl Memory {
         };
         let warning = "# This node's part in the in-sync set. Do not copy this file, and do not restore it from a backup.";
         let notes = self.past.as_ref().map(Past::to_string).unwrap_or_default();
-        format!("{warning}\nterms {}\n{claim}{notes}", self.terms)
+        let terms = match self.terms.settings.is_automatic {
+            true => format!("{}\n{NOTE} automatic", Terms { settings: Settings::default(), ..self.terms }),
+            false => self.terms.to_string(),
+        };
+        format!("{warning}\nterms {terms}\n{claim}{notes}")
     }
 }
 
@@ -363,6 +370,14 @@ mod tests {
         let stored = include_str!("../../../tests/stored/a518c4f/dump.rdb.insync");
         let memory = Memory::parse(stored).unwrap();
         assert_eq!((memory.text().as_str(), memory.terms.shard), (stored, 0xc4f9_2f2e_af84_169d));
+    }
+
+    #[test]
+    fn the_stored_terms_of_an_automatic_set_are_off_without_their_note() {
+        let stored = include_str!("../../../tests/stored/automatic/dump.rdb.insync");
+        let memory = Memory::from_file(stored.as_bytes()).unwrap();
+        assert_eq!((memory.summed_text().as_str(), memory.terms.settings), (stored, Settings::AUTOMATIC));
+        assert!(!Memory::parse(&stored.replace("#= automatic", "")).unwrap().terms.settings.is_on());
     }
 
     #[test]

@@ -117,7 +117,8 @@ pub(crate) fn settle_insync(shared: &Shared, core: &mut Core) -> bool {
             Output::Wake => drop(engine.publish(HELLO_CHANNEL, WAKE.as_bytes())),
             Output::Adopt(settings) => {
                 engine.settings.config.set_insync(settings);
-                let Settings { target, min, max_unacknowledged_ms, serving } = settings;
+                let Settings { target, min, max_unacknowledged_ms, serving, is_automatic } = settings;
+                let target = if is_automatic { "auto".into() } else { target.to_string() };
                 let site =
                     if serving.is_named() { format!(", serving-site {serving}") } else { String::new() };
                 notice!(
@@ -221,14 +222,8 @@ pub(crate) fn receipt(core: &Core, aof: &Aof) -> Option<Receipt> {
         return None;
     }
     receipt.offset = receipt.offset.min(committed);
-    let may_take_over = if config.cluster_enabled {
-        !config.cluster_replica_no_failover
-    } else {
-        config.replica_priority > 0
-    };
     let has_to_be_admitted = syncs_each_write(config) || core.insync.awaits_disk;
-    let is_fit = may_take_over
-        && (!has_to_be_admitted || core.insync.admitted == Some(receipt.copy))
+    let is_fit = (!has_to_be_admitted || core.insync.admitted == Some(receipt.copy))
         && replication.link()?.failed_commands() == 0
         && core.engine.figures.facts.process.shutdown.is_none_or(|phase| phase == ShutdownPhase::Requested);
     is_fit.then_some(receipt)
@@ -318,7 +313,11 @@ fn remember_insync(core: &mut Core, aof: &Aof, waiter: &Arc<Notify>) {
         // copy.
         feed.renew_copy();
     }
-    let has_mark = config.appendonly && config.appendfsync != AppendFsync::Always && aof.mark.exists();
+    let needs_mark = config.appendonly && config.appendfsync != AppendFsync::Always;
+    if needs_mark && feed.insync.is_on() {
+        aof.mark.create();
+    }
+    let has_mark = needs_mark && aof.mark.exists();
     aof.mark.set_untied(feed.insync.has_rebooted());
     aof.mark.speak_for((has_mark && is_filed).then(|| feed.insync.copy()), feed.stream().end());
     // A replica whose base has failed may be the only one, and a copy in memory is better than none.

@@ -4,7 +4,8 @@
 //!
 //! ```text
 //! replicaof 10.0.0.2 6379      the role at the last CONFIG REWRITE
-//! set-declared 1,0,0           the last declaration of the in-sync set's directives that came into force
+//! set-declared 1,0,0           the last declaration of the in-sync set's directives that came into force;
+//!                              `0,0,0` is `auto`, as in a file that is silent, and `0,0,0 stated` is 0
 //! users-unconfirmed            the node began without state, and has not compared its users with a master's
 //! ```
 
@@ -52,7 +53,8 @@ struct State {
 impl State {
     fn lines(&self) -> Vec<String> {
         let unconfirmed = (!self.are_users_confirmed).then(|| "users-unconfirmed".into());
-        [self.role.clone(), format!("set-declared {}", self.set_in_force)]
+        let stated = if self.set_in_force == Settings::default() { " stated" } else { "" };
+        [self.role.clone(), format!("set-declared {}{stated}", self.set_in_force)]
             .into_iter()
             .chain(unconfirmed)
             .collect()
@@ -90,6 +92,11 @@ fn refuse_other_state(path: &Path) -> Result<(), String> {
 
 fn is_own_line(line: &Directive) -> bool {
     ["replicaof", "set-declared", "users-unconfirmed"].contains(&line.name.as_str())
+}
+
+fn declared_set(line: &Directive) -> Option<Settings> {
+    let settings = Settings::parse(str::from_utf8(line.args.first()?).ok()?)?;
+    Some(if settings == Settings::default() && line.args.len() == 1 { Settings::AUTO } else { settings })
 }
 
 fn role_of(config: &Config) -> String {
@@ -139,7 +146,8 @@ impl Setup {
     ) -> Result<(State, Ledger), String> {
         let told = |error: ConfigError| format!("\n{error}");
         self.warnings.extend(ledger.start(self.config.settings(), fixed(&self.directives), &self.users));
-        let (line, set) = (|name| state.iter().find(|line| line.name == name), self.config.insync());
+        let (line, set) =
+            (|name| state.iter().find(|line| line.name == name), self.config.insync_directives());
         self.directives = ledger.overlay(&self.directives, &key_of).map_err(told)?;
         if let Some(role) = line("replicaof") {
             self.directives.retain(|line| key_of(line).is_none_or(|key| key != "replicaof"));
@@ -149,8 +157,7 @@ impl Setup {
         enter(&self.config.dir)?;
         ledger.overlay_users(&mut self.users)?;
         self.users.set_all_channels(redoubt_engine::acl::all_channels(&self.config));
-        let set_in_force =
-            line("set-declared").and_then(|line| Settings::parse(str::from_utf8(line.args.first()?).ok()?));
+        let set_in_force = line("set-declared").and_then(declared_set);
         let are_users_confirmed = !store.is_new && line("users-unconfirmed").is_none();
         let role = role_of(&self.config);
         if self.config.insync_misfit().is_some() {

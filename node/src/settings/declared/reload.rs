@@ -97,7 +97,7 @@ impl Declared {
         let mut users = core.engine.clients.acl.users().clone();
         let changed_users = ledger.redeclare_users(&setup.users, &mut users);
         *ledger_of(&mut core) = ledger;
-        self.state.lock().set = setup.config.insync();
+        self.state.lock().set = setup.config.insync_directives();
         // A new `requirepass` resets the default user, whom a `user` line or the ACL file may define otherwise.
         if due.contains("requirepass") {
             config.requirepass = wanted.requirepass.clone();
@@ -144,7 +144,7 @@ impl Declared {
         // A change of another directive must not undo a switch of sites.
         let serving = if is_site_new || !declared.is_on() { declared.serving } else { member.serving_site() };
         let set = Settings { serving, ..declared };
-        let is_recorded = member.terms().settings == set || !(member.is_on() || set.is_on());
+        let is_recorded = member.terms().settings.as_directives() == set || !(member.is_on() || set.is_on());
         let may_ask = member.is_serving() || !member.is_on();
         if may_ask && *asked != Some(set) {
             let mut config = core.engine.settings.config.clone();
@@ -153,7 +153,7 @@ impl Declared {
             let _ = shared.deliver(&mut core);
         }
         *asked = may_ask.then_some(set);
-        let is_overruled = may_ask && core.engine.settings.config.insync() != set;
+        let is_overruled = may_ask && core.engine.settings.config.insync_directives() != set;
         if !is_overruled {
             note_waiting(&mut core, OF_THE_SET, Wait::Master);
         }

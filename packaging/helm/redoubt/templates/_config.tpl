@@ -45,6 +45,7 @@ appendonly no
 save ""
 rdb-del-sync-files yes
 maxmemory-policy allkeys-lru
+target-sync-replicas 0
 {{- else }}
 appendonly yes
 appendfsync always

@@ -47,6 +47,9 @@ impl Core {
 
     pub(super) fn remove(&mut self, call: &mut Call) -> Answer {
         let Some(m) = self.named(call) else { return Answer::Now };
+        if self.say_farewell(m, call.now) {
+            return Answer::AfterFarewell(m);
+        }
         self.event(Level::Warning, "-monitor", m, &Target::Master, "");
         self.remove_master(m);
         self.ok_after_write(call)

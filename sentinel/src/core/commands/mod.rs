@@ -36,8 +36,18 @@ enum Answer {
     Vote(u64, Vec<u8>),
     /// A host name is being looked up; the command runs again when the lookup ends.
     AfterLookup(String),
+    /// The Sentinel says farewell to the other voters of the master with this index, and the command then runs again.
+    AfterFarewell(usize),
     /// The driver replies, since it keeps the history.
     FromHistory,
+}
+
+/// A command that runs again later.
+#[derive(Debug)]
+pub(super) struct Postponed {
+    pub client: ClientId,
+    pub argv: Vec<Vec<u8>>,
+    pub protocol: Protocol,
 }
 
 /// A call of a subcommand.
@@ -128,6 +138,7 @@ impl Core {
                 self.defer(seq, Deferred::Reply { client, done: bytes, failed })
             }
             Answer::Vote(seq, failed) => self.send_vote_after(seq, client, bytes, failed),
+            Answer::AfterFarewell(m) => self.masters[m].removers.push(Postponed { client, argv, protocol }),
             Answer::AfterLookup(host) => {
                 self.wait_for_name(&host, Waiting::Command { client, argv, protocol })
             }

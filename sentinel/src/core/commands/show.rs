@@ -321,7 +321,7 @@ fn master_fields(master: &Master, fields: &mut Fields) {
     fields.add("quorum", master.cfg.quorum);
     fields.add("failover-timeout", master.cfg.failover_timeout_ms);
     fields.add("parallel-syncs", master.cfg.parallel_syncs);
-    master.cfg.listed().for_each(|(name, value)| fields.add(name, value));
+    master.cfg.listed(master.insync.replies_wait()).for_each(|(name, value)| fields.add(name, value));
 }
 
 fn replica_fields(master: &Master, name: &str, fields: &mut Fields) {

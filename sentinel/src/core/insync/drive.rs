@@ -15,14 +15,19 @@ impl Core {
         if self.masters[m].insync.is_concerned {
             self.watch_members(m, now, due);
             self.seat(m);
+            self.time_farewell(m, now, due);
             while self.lead(m, now, |leader, scene, rng| leader.step(scene, due, rng)) {}
+            self.fail_over_after_end(m, now, due);
         }
     }
 
     /// SENTINEL FAILOVER for a master with an in-sync set. An error is the reply for the client.
     pub(in crate::core) fn order_failover(&mut self, m: usize, cause: Cause, now: Ms) -> Result<(), String> {
         let has_set = self.has_set(m);
-        self.lead(m, now, |leader, scene, _| leader.order_failover(scene, cause, has_set))?;
+        let ordered = self.lead(m, now, |leader, scene, _| leader.order_failover(scene, cause, has_set));
+        if !self.make_way_for_failover(m, cause, ordered.is_ok(), now) {
+            ordered?;
+        }
         self.masters[m].due = now;
         Ok(())
     }
@@ -103,6 +108,8 @@ impl Core {
             is_guarded: master.guard.is_some(),
             is_switching: master.coming.is_some(),
             has_failover: master.failover.is_some(),
+            leaves: master.farewell.is_some(),
+            has_said_farewell: master.farewell.as_ref().is_some_and(super::Farewell::is_heard),
             is_tilted: self.tilt.active(),
             has_listened: matches!(subscription, Some(ConnState::Up { since, .. }) if now - since > hello_ms * 5 / 4),
             turn_delay_ms: self.turn_delay(m),
@@ -158,6 +165,7 @@ impl Core {
                     self.event(Level::Warning, "+selected-slave", m, &target, "");
                 }
                 Action::CaughtUp => self.masters[m].candidacy.course.caught_up(now),
+                Action::Ended(why) => self.report_end(m, why),
                 Action::StaysStranded => self.masters[m].stranding.note_failure(now),
                 Action::Event(name, tail) => self.event(Level::Warning, name, m, &Target::Master, &tail),
                 Action::Log(level, text) => self.log(level, text),

@@ -155,8 +155,10 @@ impl Core {
         let master = &self.masters[m];
         let end = master.insync.record.as_ref().filter(|record| !record.settings.is_on())?;
         // Require a failover with votes: only votes show that no new in-sync set has begun since the last one ended.
-        let epoch = master.failover.as_ref().filter(|failover| !failover.alone)?.epoch;
+        // An operator's command may end an automatic set in any case.
         let seen = self.links.get(&key)?.seen.as_ref();
+        let is_automatic = seen?.status.settings.is_some_and(|settings| settings.is_automatic);
+        let epoch = master.failover.as_ref().filter(|failover| !failover.alone || is_automatic)?.epoch;
         let copy = seen.filter(|seen| seen.knows_set_after(0) && seen.status.epoch < end.epoch)?.status.copy;
         let alone = || [copy].into_iter().collect();
         let tell = Step::Tell {

@@ -18,11 +18,13 @@
 //!
 //! The [`Leader`] takes these steps. The other files join it to the Sentinel: `drive` gives it its input and carries out its
 //! actions, `peers` has the messages between Sentinels, `record` their report, and `nodes` what the nodes say. `follow` makes
-//! addresses and replicas follow the record, `founding` watches listed nodes, and `show` explains.
+//! addresses and replicas follow the record, `founding` watches listed nodes, `automatic` has the operator's commands that end an
+//! automatic set, and `show` explains.
 //!
 //! These elections share the master's `leader-epoch` with the ordinary ones, so no epoch has two leaders. The current epoch and the
 //! config epoch move only with the address: scripts and agents notice no change of the set.
 
+mod automatic;
 mod drive;
 mod follow;
 mod founding;
@@ -32,6 +34,7 @@ mod peers;
 mod record;
 mod show;
 
+pub(super) use automatic::Farewell;
 pub use leader::Leader;
 pub use nodes::Seen;
 pub(super) use record::Located;

@@ -27,6 +27,8 @@ pub struct Seen {
     pub(super) offset: u64,
     pub(super) priority: i64,
     pub(super) may_differ: bool,
+    /// The node is a replica whose link to its master is up.
+    pub(super) is_linked: bool,
     pub(super) is_blank: bool,
     /// The node was loading, so its copy id and its offset were not final.
     pub(super) was_loading: bool,
@@ -119,13 +121,17 @@ impl Core {
             offset: info.position().map_or(0, |position| position.offset),
             priority: info.priority.unwrap_or(100),
             may_differ: info.may_differ,
+            is_linked: info.link_up == Some(true),
             is_blank: info.is_blank,
             was_loading,
         });
+        link.is_foreign = info.role.is_some() && info.insync.is_none();
         let Some(status) = &info.insync else { return };
         link.carries_large &= status.wish.is_some();
         let speaks_of_set = status.state != State::Off || status.wish.is_some();
-        if speaks_of_set && !std::mem::replace(&mut self.masters[m].insync.is_concerned, true) {
+        let offers_set = status.is_automatic && *target == Target::Master && self.could_found(m);
+        if (speaks_of_set || offers_set) && !std::mem::replace(&mut self.masters[m].insync.is_concerned, true)
+        {
             self.report_to_all(m);
         }
         let record = self.masters[m].insync.record.as_ref();

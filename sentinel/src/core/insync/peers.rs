@@ -5,6 +5,7 @@
 use rand::RngExt;
 
 use super::leader::Verb;
+use super::record::Stance;
 use super::{Report, Seat};
 use crate::core::Core;
 use crate::core::link::{LinkKey, Pending};
@@ -26,9 +27,10 @@ impl Core {
     }
 
     pub(in crate::core) fn report(&mut self, m: usize) -> Report {
-        let seat = self.seat(m);
+        let (seat, stance) = (self.seat(m), self.stance(m));
         let master = &self.masters[m];
         Report {
+            stance,
             seat,
             promised: master.leader_epoch,
             leads: master.insync.leads(),
@@ -76,6 +78,11 @@ impl Core {
     ) -> Option<bool> {
         let verb = Verb::parse(verb)?;
         self.hear(m, &report, verb == Verb::Write, now);
+        if report.stance == Stance::Leaves
+            && let Some(peer) = self.masters[m].peers.get_mut(&report.seat.run_id)
+        {
+            peer.report = Some(Ok(report.clone()));
+        }
         self.masters[m].due = now;
         Some(self.lead(m, now, |leader, scene, _| leader.grants(scene, verb, report)))
     }
@@ -117,6 +124,7 @@ impl Core {
     ) {
         let Some(m) = self.index(id) else { return };
         self.note_answer(key, "INSYNC", value, now);
+        self.note_farewell_answer(m, step);
         let (grants, report) = match value.as_slice() {
             Some([Value::Integer(grants), Value::Bulk(text)]) => {
                 (*grants == 1, Report::parse(&String::from_utf8_lossy(text)))

@@ -1,10 +1,11 @@
 //! The report in which Sentinels pass a master's record on, and the addresses of a record's members.
 //!
 //! ```text
-//! <seat> <promised> <leads> <named> <other Sentinels> [<record> [@<site>]]
+//! <seat> <promised> <leads> <named> <other Sentinels> [<record> [@<site>]] [+auto|+leaves]
 //! ```
 //!
-//! The sender names its site, which may be empty, if its record names a serving one. Older versions can read neither.
+//! The sender names its site, which may be empty, if its record names a serving one. It ends with a word on automatic sets if it has
+//! one, or its master would take one. 0.5 refuses such a report, and so never votes for that set.
 
 use std::fmt;
 
@@ -27,7 +28,21 @@ pub struct Report {
     pub(super) knows: Vec<String>,
     pub(super) record: Option<Record>,
     pub(super) site: Option<Site>,
+    pub(super) stance: Stance,
 }
+
+/// A Sentinel's word on an automatic set.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Stance {
+    /// The Sentinel knows of no such set, and of no master that would take one.
+    Silent,
+    Stays,
+    /// The Sentinel is about to stop, or to stop watching this master.
+    Leaves,
+}
+
+const STANCES: [(Stance, &str); 3] =
+    [(Stance::Stays, " +auto"), (Stance::Leaves, " +leaves"), (Stance::Silent, "")];
 
 /// The port of a record's master whose address is not known, as in a copy that starts apart. The record's format has no
 /// master without an address.
@@ -58,12 +73,15 @@ impl Located for Holder {
 
 impl Report {
     pub(in crate::core) fn parse(text: &str) -> Option<Report> {
+        let (stance, text) =
+            STANCES.iter().find_map(|(stance, word)| Some((*stance, text.strip_suffix(word)?)))?;
         let with_site =
             text.rsplit_once(" @").and_then(|(text, site)| Some((text, Some(Site::parse(site)?))));
         let (text, site) = with_site.unwrap_or((text, None));
         let mut words = text.splitn(6, ' ');
         Some(Report {
             site,
+            stance,
             seat: Seat::parse(words.next()?)?,
             promised: parse_epoch(words.next()?)?,
             leads: parse_epoch(words.next()?)?,
@@ -89,7 +107,11 @@ impl fmt::Display for Report {
             list_text(&self.knows)
         )?;
         self.record.iter().try_for_each(|record| write!(f, " {record}"))?;
-        self.site.iter().try_for_each(|site| write!(f, " @{site}"))
+        self.site.iter().try_for_each(|site| write!(f, " @{site}"))?;
+        STANCES
+            .iter()
+            .filter(|(stance, _)| *stance == self.stance)
+            .try_for_each(|(_, word)| f.write_str(word))
     }
 }
 

@@ -106,8 +106,13 @@ impl Core {
             return Some(format!("the master {addr} is out of reach, refuses INFO, or is no redoubt-node"));
         };
         let Some(record) = master.insync.in_force() else {
+            let scene = self.scene(m, now);
+            if own.status.is_automatic {
+                let named = scene.nodes(None).into_iter().find(|node| node.key == scene.named)?;
+                return scene.check_automatic_start(&named).err();
+            }
             return (!own.wants_start()).then(|| {
-                format!("nobody has asked for a set: CONFIG SET target-sync-replicas 1 on the master {addr}")
+                format!("the master {addr} asks for no set: it has target-sync-replicas 0, is a cache, or runs an older Redoubt")
             });
         };
         let outsiders = master.replicas.iter().filter_map(|(name, replica)| {

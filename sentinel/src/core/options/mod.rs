@@ -129,12 +129,12 @@ pub static ROWS: &[Row] = rows! {
     });
     "founders" "<master> <number>" [] OfMaster(field!(Count, founders));
     // Clients index into the reply of SENTINEL MASTER, so a new listed option goes after these.
-    "down-on-refused" "<master> <milliseconds>" [KEEPS_LINE LISTED] OfMaster(field!(OptionalTimeout, down_on_refused_ms));
+    "down-on-refused" "<master> <milliseconds>" [KEEPS_LINE LISTED] OfMaster(field!(TimeoutOrAuto, down_on_refused_ms));
     "vip" "<master> <ip>" [LISTED] List(2, readers::vip, |cfg| cfg.vips.iter().map(|ip| vec![ip.to_string()]).collect());
     "failover-paused-until" "<master> <seconds since 1970>" [STATE LISTED] OfMaster(field!(Moment, failover_paused_until_secs));
-    "recover-after-power-cut" "<master> yes|no" [LISTED] OfMaster(field!(Flag, recover_after_power_cut));
+    "recover-after-power-cut" "<master> yes|no" [KEEPS_LINE LISTED] OfMaster(field!(Flag, recover_after_power_cut));
     "promote-any-replica" "<master> yes|no" [LISTED] OfMaster(field!(Flag, promote_any_replica));
-    "down-on-silent-host" "<master> <milliseconds>" [LISTED] OfMaster(field!(Silence, down_on_silent_host_ms));
+    "down-on-silent-host" "<master> <milliseconds>" [KEEPS_LINE LISTED] OfMaster(field!(Silence, down_on_silent_host_ms));
 
     "myid" "<id>" [STATE] Remembered(1..=1, readers::my_id);
     "current-epoch" "<epoch>" [STATE] Remembered(1..=1, readers::current_epoch);
@@ -251,12 +251,18 @@ impl MasterConfig {
         lines
     }
 
-    /// The optional fields with which SENTINEL MASTER ends.
-    pub(super) fn listed(&self) -> impl Iterator<Item = (&'static str, String)> {
-        let defaults = MasterConfig::new("", 0, &Timers::default());
+    /// The optional fields with which SENTINEL MASTER ends. If the master `has_set`, the options that a set turns on are listed
+    /// unless they are off.
+    pub(super) fn listed(&self, has_set: bool) -> impl Iterator<Item = (&'static str, String)> {
+        let (mut shown, mut unlisted) = (self.clone(), MasterConfig::new("", 0, &Timers::default()));
+        if has_set {
+            shown.down_on_refused_ms.get_or_insert(redoubt_insync::DOWN_ON_REFUSED_MS);
+            (unlisted.down_on_refused_ms, unlisted.down_on_silent_host_ms) = (Some(0), 0);
+            unlisted.recover_after_power_cut = false;
+        }
         ROWS.iter().filter(|row| row.rules.has(Rules::LISTED)).filter_map(move |row| {
-            let value = self.value_of(row);
-            (value != defaults.value_of(row)).then_some((row.name, value))
+            let value = shown.value_of(row);
+            (value != unlisted.value_of(row)).then_some((row.name, value))
         })
     }
 

@@ -20,6 +20,8 @@ pub enum Syntax {
     Timeout,
     /// Milliseconds, or 0 for none.
     OptionalTimeout,
+    /// The same, or `auto`.
+    TimeoutOrAuto,
     /// The limit for a silent host, or 0 for none.
     Silence,
     /// Seconds since 1970.
@@ -61,7 +63,10 @@ impl Syntax {
                 Err(format!("Please specify yes or no for the {option} option{plural}."))
             }
             Syntax::Timeout => milliseconds(word).map(drop),
-            Syntax::OptionalTimeout if word.parse::<Ms>().is_err() => Err("negative time parameter.".into()),
+            Syntax::TimeoutOrAuto if is_auto(word) => Ok(()),
+            Syntax::OptionalTimeout | Syntax::TimeoutOrAuto if word.parse::<Ms>().is_err() => {
+                Err("negative time parameter.".into())
+            }
             Syntax::Silence => {
                 SilentHost::parse_limit(word.as_bytes()).map(drop).map_err(|why| format!("{option}: {why}"))
             }
@@ -92,6 +97,7 @@ impl Syntax {
             Syntax::Flag => yes_no(word).is_some(),
             Syntax::Timeout | Syntax::Count => is_within(1, i64::MAX),
             Syntax::OptionalTimeout => is_within(0, i64::MAX),
+            Syntax::TimeoutOrAuto => is_auto(word) || is_within(0, i64::MAX),
             Syntax::Port => is_within(0, u16::MAX.into()),
             Syntax::LogLevel => Level::from_name(word.as_bytes()).is_some(),
             Syntax::Script(_) if word.is_empty() => true,
@@ -132,9 +138,14 @@ words! {
     bool: |word| yes_no(word) == Some(true), |is_on| if *is_on { "yes" } else { "no" }.into();
     u64: |word| word.parse().unwrap_or(u64::MAX), |number| number.to_string();
     u32: |word| word.parse().unwrap_or(u32::MAX), |number| number.to_string();
+    Option<u64>: |word| word.parse().ok(), |ms| ms.map_or("auto".into(), |ms| ms.to_string());
     Option<u16>: |word| word.parse().ok().filter(|port| *port != 0), |port| port.unwrap_or(0).to_string();
     Option<String>: |word| (!word.is_empty()).then(|| word.into()), |text| text.clone().unwrap_or_default();
     String: |keyword| keyword.to_ascii_lowercase(), |keyword| keyword.clone();
+}
+
+fn is_auto(word: &str) -> bool {
+    word.eq_ignore_ascii_case("auto")
 }
 
 pub(super) fn number(word: &str) -> Result<u64, String> {

@@ -186,7 +186,9 @@ fn down_on_refused_is_set_shown_and_kept() {
     assert_eq!(solo.field("down-on-refused").as_deref(), Some("250"));
     assert!(solo.lines.contains(&"sentinel down-on-refused m 250".to_string()));
     assert_eq!(solo.ask(&["SENTINEL", "SET", "m", "down-on-refused", "0"]), ok);
-    assert!(!solo.lines.iter().any(|l| l.contains("down-on-refused")), "off is not written");
+    assert!(solo.lines.contains(&"sentinel down-on-refused m 0".to_string()));
+    assert_eq!(solo.ask(&["SENTINEL", "SET", "m", "down-on-refused", "auto"]), ok);
+    assert!(!solo.lines.iter().any(|l| l.contains("down-on-refused")), "the default is not written");
     let wrong = solo.ask(&["SENTINEL", "SET", "m", "down-on-refused", "-1"]);
     let text = b"ERR Invalid argument '-1' for SENTINEL SET 'down-on-refused'".to_vec();
     assert_eq!(wrong, Some(Value::Error(text)));

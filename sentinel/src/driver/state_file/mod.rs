@@ -9,6 +9,7 @@ mod in_place;
 mod included;
 mod leftovers;
 mod merge;
+pub(crate) mod notes;
 mod reserve;
 mod scripts;
 
@@ -21,6 +22,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 pub(crate) use included::Included;
 pub(crate) use leftovers::clear_leftovers;
 use merge::rewritten;
+use redoubt_wire::input::decoded;
 use redoubt_wire::replace::{Replaced, replace};
 use redoubt_wire::{checksum, damaged};
 pub(crate) use scripts::ScriptsFile;
@@ -68,8 +70,11 @@ impl StateFile {
         let _turn = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
         let old = fs::read(&self.path)?;
         let invalid = |text| io::Error::new(ErrorKind::InvalidData, text);
-        let new = rewritten(&self.path, &old, lines, &self.usual).map_err(invalid)?;
-        self.write(&new)
+        let mut lines = lines.to_vec();
+        let notes = notes::extract(&mut lines);
+        let new = rewritten(&self.path, &notes::replaced(&decoded(&old), ""), &lines, &self.usual)
+            .map_err(invalid)?;
+        self.write(&notes::replaced(&new, &notes))
     }
 
     /// Replaces the text of a file that holds only the state, on disk when this returns.

@@ -27,8 +27,10 @@ pub(super) fn judge(deployment: &Deployment, found: &mut Found) {
             found.add(Risk, "set-ignored", [&node.member], text, fix);
         }
     }
-    let is_plain =
-        |master: &&Node| master.member.answers() && deployment.set_reports(master.shard).is_empty();
+    let is_plain = |master: &&Node| {
+        let is_asynchronous = master.member.answers() && deployment.set_reports(master.shard).is_empty();
+        is_asynchronous && !master.member.info.takes_automatic_set()
+    };
     let plain: Vec<&Member> = masters().filter(is_plain).map(|master| &master.member).collect();
     if deployment.mode == Mode::Cluster
         && !plain.is_empty()
@@ -63,7 +65,7 @@ fn judge_zones(master: &Node, found: &mut Found) {
 
 fn judge_set(deployment: &Deployment, master: &Node, reports: &[(&Member, &Fields)], found: &mut Found) {
     let in_state = |state: &str| reports.iter().find(|(_, fields)| field(fields, "state") == state);
-    let wanted = master.number("target-sync-replicas");
+    let wanted = master.set_size();
     let count = master.member.info.insync_replicas.unwrap_or(0);
     let set = match deployment.mode {
         Mode::Cluster => format!("The in-sync set of {}", master.member),

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use redoubt_history::Cause;
 use redoubt_insync::record::{Seat, ack_timeout_ms};
 use redoubt_insync::round::Quorum;
-use redoubt_insync::{CopyId, Set, Settings, State, Summary};
+use redoubt_insync::{CopyId, Set, Settings, State, Summary, Wish};
 
 use super::seats::FEWEST_SEATS;
 use super::succession::Vacancy;
@@ -177,7 +177,15 @@ impl Leader {
     /// Plans a change while this master serves under `base`, which is therefore on a majority's disks.
     fn plan_amendment(&self, scene: &Scene<'_>, me: &Summary, base: &ShardRecord) -> Planned {
         let same = Plan { set: base.set(), ..Plan::new(Purpose::Amend, me, base.settings) };
+        // A set that somebody has asked for becomes automatic only if all nodes can keep it so.
+        let has_to_wait = |wish: &&Wish| {
+            wish.settings.is_automatic
+                && !base.settings.is_automatic
+                && scene.members.iter().any(|(_, node)| node.is_foreign)
+        };
         match &me.wish {
+            Some(wish) if has_to_wait(&wish) && wish.set == same.set => {}
+            Some(wish) if has_to_wait(&wish) => return Ok(Some(Plan { set: wish.set.clone(), ..same })),
             Some(wish) if wish.settings.is_on() && self.keeps_successor(scene, &wish.set) => return Ok(None),
             Some(wish) if wish.settings.is_on() => {
                 return Ok(Some(Plan { set: wish.set.clone(), settings: wish.settings, ..same }));
@@ -194,7 +202,10 @@ impl Leader {
         if scene.hands_over {
             return Ok(None);
         }
-        let tidy = Plan { purpose: Purpose::Tidy, ..same };
+        // An operator who forgets a voter of an automatic set may forget the next one right away.
+        let is_urgent =
+            base.settings.is_automatic && base.seated().any(|id| scene.members.find(&id).is_none());
+        let tidy = Plan { purpose: if is_urgent { Purpose::Amend } else { Purpose::Tidy }, ..same };
         let is_found = |copy| scene.node_with(copy).is_some();
         if !base.former_seats.is_empty()
             || base.ack_timeout_ms != ack_timeout_ms(scene.config.node_timeout_ms)

@@ -3,6 +3,7 @@
 //! Any change of the list is safe ([`redoubt_insync::record`]), so the choice is only policy. The loss of a zone
 //! (`availability-zone`) or a host should cost as few seats as possible, a seat should be on a node that works, and it should stay where it is.
 //! Seats prefer replicas, so that whatever kills many masters together, such as a bad script, leaves the seats to replace them.
+//! An automatic set has its seats on masters instead. They are Redis's own voters, so the set goes on wherever Redis would.
 //! With a serving site, a node elsewhere than the master gets a seat only if the master's site has too few.
 
 use std::collections::BTreeSet;
@@ -19,7 +20,7 @@ use crate::members::{Key, Node};
 use crate::mistakes::Mistake;
 
 /// The number of seats that a first record needs.
-pub(super) const FEWEST_SEATS: usize = 3;
+pub(super) const FEWEST_SEATS: usize = redoubt_insync::FEWEST_VOTERS;
 /// The number of seats in a cluster with that many hosts.
 const MOST_SEATS: usize = 5;
 /// The time for which a node's word that it resigns counts. It may be restarted meanwhile, and then never take it back.
@@ -36,6 +37,8 @@ struct Rank {
     seats_in_zone: usize,
     /// The node is down or sick.
     is_ailing: bool,
+    /// The set is automatic, and the node has no vote in usual elections.
+    is_no_voter: bool,
     /// The record has to change when a process of the shard ends, so that end should not cost a vote as well.
     is_in_shard: bool,
     /// The node is a master, and roles are stable enough to move a seat for that.
@@ -108,11 +111,16 @@ impl Scene<'_> {
             _ if key == self.me => self.resigns,
             peer => peer.is_some_and(|peer| peer.resigns && self.now < peer.at + RESIGNED_MS),
         };
+        let wished = self.summary.and_then(|me| me.wish.as_ref()).map(|wish| wish.settings);
+        let is_automatic =
+            self.record().map(|record| record.settings).or(wished).is_some_and(|it| it.is_automatic);
         let mut candidates: Vec<(Key, &Node)> = self
             .members
             .iter()
             .filter(|(key, node)| {
-                (self.is_in_reach(*key) || seated.contains(&node.id)) && !resigns(*key, &node.id)
+                (self.is_in_reach(*key) || seated.contains(&node.id))
+                    && !resigns(*key, &node.id)
+                    && !(is_automatic && node.is_foreign)
             })
             .collect();
         let is_far = |node: &Node| self.is_at_other_site(node) && !self.planted.is(Mistake::SeatsStandby);
@@ -120,6 +128,7 @@ impl Scene<'_> {
         let hosts: BTreeSet<&str> = near.clone().map(|(_, node)| &*node.ip).collect();
         // In a cluster on one host, processes are all that can fail apart.
         let apart = if hosts.len() == 1 { near.count() } else { hosts.len() };
+        let apart = if is_automatic { apart.min(self.members.voters().count()) } else { apart };
         let count = if apart >= MOST_SEATS { MOST_SEATS } else { FEWEST_SEATS };
         let (mut chosen, salt) = (Vec::<&Node>::new(), shard_number(self.shard()));
         let heeds_zones = !self.planted.is(Mistake::SeatsIgnoreZones);
@@ -131,7 +140,8 @@ impl Scene<'_> {
                 seats_on_host: chosen.iter().filter(|other| other.ip == node.ip).count(),
                 seats_in_zone: chosen.iter().filter(|other| heeds_zones && other.zone == node.zone).count(),
                 is_ailing: !node.is_up() || node.standing.is_sick,
-                is_lasting_master: is_stable && node.is_voter(),
+                is_no_voter: is_automatic && !node.is_voter(),
+                is_lasting_master: is_stable && node.is_voter() && !is_automatic,
                 is_new: !seated.contains(&node.id),
                 is_master: node.is_voter(),
                 is_in_shard: node.shard == self.shard(),
@@ -162,6 +172,7 @@ mod tests {
             seats_on_host,
             seats_in_zone,
             is_ailing: false,
+            is_no_voter: false,
             is_lasting_master: false,
             is_new: false,
             is_master: false,

@@ -43,8 +43,9 @@ impl Stage {
         let text =
             format!("later 0-9 7 6 0 1,0,0 500 {}@{a} {}@{b} {a}/1,{b}/2,{c}/3 -", CopyId(10), CopyId(11));
         stage.kept.insert(a, Kept::stored(2, 7, 7, ShardRecord::parse(&text).map(Arc::new)));
-        let (resigns, loads, probe, held) = Default::default();
-        let peer = Peer { at: 0, seat: 3, appointed: 6, misses_master: true, resigns, loads, probe, held };
+        let (resigns, leaves, loads, probe, held) = Default::default();
+        let peer =
+            Peer { at: 0, seat: 3, appointed: 6, misses_master: true, resigns, leaves, loads, probe, held };
         stage.peers.insert(c, peer);
         let settings = Settings { target: 1, ..Settings::default() };
         let terms = Terms { epoch: 7, ack_timeout_ms: 500, settings, shard: 1 };

@@ -51,6 +51,7 @@ impl Scene<'_> {
             sealed_in: if me.is_sealed { me.terms.epoch } else { 0 },
             awaits_restore: me.awaits_restore,
             has_rebooted: me.has_rebooted,
+            is_damaged: me.is_damaged,
             has_vacated: self.has_vacated(me),
             extent: Extent {
                 known_epoch: me.terms.epoch,
@@ -84,6 +85,7 @@ impl Scene<'_> {
         }
         let mistakes = [
             (Mistake::RecoversWithoutAll, plan::Mistake::RecoversTooEarly),
+            (Mistake::RecoversWithoutMember, plan::Mistake::RecoversWithoutMember),
             (Mistake::TrustsRestartedMaster, plan::Mistake::TrustsRestartedMaster),
         ];
         let planted = mistakes.into_iter().find(|(ours, _)| self.planted.is(*ours));
@@ -114,6 +116,7 @@ impl Scene<'_> {
             is_restored: held.awaits_restore && is_at_masters_place,
             may_differ: node.standing.may_differ,
             has_rebooted: held.has_rebooted,
+            is_damaged: held.is_damaged,
         };
         Some(plan::Node {
             key,

@@ -92,7 +92,8 @@ impl World {
     pub(super) fn suffer_faults(&mut self, faults_ms: Ms) -> Ms {
         self.plan.faults_ms = faults_ms;
         self.schedule(0, Fault::Any);
-        self.run_until(self.now + faults_ms, |world| world.shards.promise.is_over);
+        let is_over = |world: &World| world.shards.promise.is_over && !world.shards.acts.have_ended_set;
+        self.run_until(self.now + faults_ms, is_over);
         self.plan.faults_ms = 0;
         self.recover()
     }
@@ -103,10 +104,12 @@ impl World {
         self.hosts.iter_mut().for_each(|host| host.stopped_until = host.stopped_until.min(from));
         self.nodes.iter_mut().for_each(|node| node.lag = 0);
         self.make_peace();
-        while self.checks.broken.is_none() && !self.shards.promise.is_over {
+        while self.checks.broken.is_none()
+            && (!self.shards.promise.is_over || self.shards.acts.have_ended_set)
+        {
             self.run_until(self.now + 200, |_| false);
             let Err(missing) = self.is_whole() else { break };
-            if self.now >= from + RECOVERY_MS {
+            if self.now >= from + RECOVERY_MS + self.shards.acts.delay_ms() {
                 for host in (0..self.hosts.len()).filter(|_| self.trace) {
                     let bus = self
                         .bus(host)
@@ -162,6 +165,7 @@ impl World {
                 None if me.wish.is_some() || !matches!(me.state, State::Off | State::Serving) => {
                     "lacks a record"
                 }
+                None if me.is_automatic && me.state == State::Off && replicas > 0 => "has no set",
                 None if bus.record().is_some_and(lacks) => "has an incomplete set",
                 None if bus.record().is_some_and(|record| self.working_seats(record) != record.seats) => {
                     "has dead seats"

@@ -6,7 +6,7 @@
 //! `faults` adds to the usual faults, `power` has power cuts, `disks` damaged files, `alone` masters
 //! without a replica, and `given_up` hosts that return after a
 //! recovery. `service` checks that writes resume under faults that last, and `operator` changes the cluster and repairs what
-//! only a person may. `sites` has runs with a standby site, `sparse` stories of sparse pings, `slot_maps` what clients
+//! only a person may. `automatic` has runs with default settings, `sites` with a standby site, `sparse` stories of sparse pings, `slot_maps` what clients
 //! are told during a failover, and `size` clusters of up to a thousand nodes.
 //!
 //! ```text
@@ -16,6 +16,7 @@
 //! ```
 
 mod alone;
+mod automatic;
 mod biases;
 mod disks;
 mod engine;
@@ -102,6 +103,7 @@ pub(super) struct Shards {
     /// The keys that nodes have set aside since other shards own their slots, with their values.
     aside: Vec<(usize, Chain)>,
     votes: votes::Votes,
+    acts: automatic::Acts,
     /// The copies as which nodes have started.
     started_copies: Vec<CopyId>,
     /// The last number given to a request.

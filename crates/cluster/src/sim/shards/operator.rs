@@ -44,6 +44,7 @@ impl World {
             }
             14 if !toggles && self.nodes[host].member().is_on() => _ = self.order(host, Command::BumpEpoch),
             15 => _ = self.ask(host, |bus, now| bus.offer_mastership(now, 0)),
+            16 if self.sets().settings.is_automatic => self.stop_some(),
             16 => {
                 let target = self.rng.random_range(1..=2);
                 self.configure_set(host, target);
@@ -304,6 +305,14 @@ impl World {
                         .hosts_with_files(record)
                         .is_some_and(|all| all.iter().all(|one| hosts.contains(one)));
                     let recovers = self.sets().recovers && has_files && !says("were moving");
+                    let is_damaged = |host: &usize| self.nodes[*host].member().summary().is_damaged;
+                    let recovers = recovers
+                        || (record.settings.is_automatic
+                            && !says("were moving")
+                            && self
+                                .nodes_of(record)
+                                .is_some_and(|all| all.iter().all(|one| hosts.contains(one)))
+                            && !hosts.iter().any(is_damaged));
                     (members.is_empty() && !recovers)
                         || !record.is_majority(&self.working_seats(record))
                         || told > record.epoch
@@ -313,7 +322,8 @@ impl World {
             let is_held_up = says("holds more than this master");
             let is_named = |other: &usize| says(&format!("{}), which has the fullest copy", self.id(*other)));
             let advised = hosts.iter().copied().find(is_named);
-            if says("cannot take part") || says("restarted in a migration") {
+            let cannot_begin = says("cannot take part") || says("restarted in a migration");
+            if cannot_begin && !self.sets().settings.is_automatic {
                 self.configure_set(host, 0);
             } else if says("give it CLUSTER REPLICATE") && bus.members[bus.me].slot_count == 0 {
                 // Without slots and without a set, neither of two masters has a reason to follow the other.
@@ -323,6 +333,7 @@ impl World {
                 }
             }
             self.cancel_orphans(host);
+            self.close_slots(host);
             self.pursue_switch(host);
             if resigns {
                 self.ask(host, |bus, now| bus.command(now, Command::Resign(false)));

@@ -154,9 +154,13 @@ impl World {
     }
 
     fn obey(&mut self, host: usize, order: &Order) {
+        let was_automatic = self.nodes[host].member().is_automatic();
         let obeyed = self.nodes[host].obey(self.now * MS, order);
         self.trace_engine(host, || format!("{order}: {obeyed:?}"));
         let (Step::Tell { settings, set, .. }, Ok(())) = (&order.step, obeyed) else { return };
+        if was_automatic && !settings.is_on() && !self.shards.acts.have_ended_set {
+            self.checks.break_rule(self.now, format!("host {host} is told the end of its set without cause"));
+        }
         if set.replicas() > 0 {
             self.meet_doom(host);
         }

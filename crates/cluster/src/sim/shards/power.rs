@@ -1,12 +1,12 @@
 //! Power cuts, and the rules for the recovery from one:
 //!
-//! - A shard goes on by itself only if each member of its record is back with its file.
+//! - A shard goes on by itself only if each member of its record is back with its file, or in an automatic set without its copy.
 //! - It then keeps every acknowledged write that one of those files has.
 //! - It needs no person for that (`operator`).
 
 use rand::RngExt;
 use redoubt_insync::Holding;
-use redoubt_simnode::Persistence;
+use redoubt_simnode::{Exception, Persistence};
 
 use crate::insync::ShardRecord;
 use crate::sim::faults::Fault;
@@ -41,9 +41,26 @@ impl World {
         record.holders().map(|holder| host_of(holder.copy)).collect()
     }
 
+    /// The running hosts that are the nodes of a record's members, whatever they hold now, if all of them run.
+    pub(super) fn nodes_of(&self, record: &ShardRecord) -> Option<Vec<usize>> {
+        record.holders().map(|holder| self.host_of(holder.addr?)).collect()
+    }
+
     /// Checks a host that is about to go on from `base` by itself after a power cut.
     pub(super) fn check_recovery(&mut self, host: usize, base: &ShardRecord) {
-        let Some(others) = self.hosts_with_files(base) else {
+        if base.settings.is_automatic && self.hosts_with_files(base).is_none() {
+            self.shards.chosen.insert(self.nodes[host].member().copy(), Exception::NoCopy);
+        }
+        let others = match base.settings.is_automatic {
+            // A member that is away with its copy has to be waited for.
+            true => self
+                .members_of(base)
+                .iter()
+                .all(|member| self.bus(*member).is_some())
+                .then(|| base.holders().filter_map(|holder| self.host_of(holder.addr?)).collect()),
+            false => self.hosts_with_files(base),
+        };
+        let Some(others) = others else {
             // A member may lose its volume after it has told what its file holds.
             let was_back = |copy| self.shards.started_copies.iter().any(|file| file.has_file_of(copy));
             if !base.holders().all(|holder| was_back(holder.copy)) {

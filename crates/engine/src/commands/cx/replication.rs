@@ -100,9 +100,9 @@ impl Cx<'_> {
         self.engine.abort_failover()
     }
 
-    /// Fails if an in-sync set lets only the Sentinels promote a node.
-    pub(crate) fn not_in_sync_mode(&self) -> Handled {
-        self.engine.not_in_sync_mode()
+    /// Ends an automatic set on this node for a person, or fails if the set lets only the Sentinels promote a node.
+    pub(crate) fn leave_set_to_take_over(&mut self, is_person: bool) -> Handled {
+        self.engine.leave_set_to_take_over(is_person)
     }
 
     /// Carries out REPLICAOF INSYNC: a Sentinel's order, or FORGET. `client` describes the sender.

@@ -15,14 +15,10 @@ use crate::folder::{files, includes, texts};
 
 /// The settings of `init` without which an older folder can lose or leak data, each with those that have to be on in the nodes' files.
 /// `init` gives each of them a paragraph of its own.
-const GAINED: [(&str, &[&str]); 5] = [
+const GAINED: [(&str, &[&str]); 2] = [
     ("tls-cluster", &["tls-port", "tls-replication"]),
-    ("runtime-dir", SET_AND_FILE),
-    ("recover-after-power-cut", SET_AND_FILE),
-    ("sentinel recover-after-power-cut", SET_AND_FILE),
-    ("sync-when-alone", SET_AND_FILE),
+    ("runtime-dir", &["target-sync-replicas", "appendonly"]),
 ];
-const SET_AND_FILE: &[&str] = &["target-sync-replicas", "appendonly"];
 
 /// The paragraph that `init` wrote by default up to release 0.5.
 const FORMER_DEFAULT: [&str; 3] = [

@@ -170,8 +170,7 @@ pub fn placement(deployment: &Deployment, unix_ms: u64) -> Placement {
     let place = |node: &Node| {
         let (master, info) = (deployment.master_of(node.shard), &node.member.info);
         let follows = node == master || deployment.flaw_of(node).is_none();
-        let replies_wait =
-            master.number("target-sync-replicas") > 0 && master.number("max-unacknowledged-ms") == 0;
+        let replies_wait = master.set_size() > 0 && master.number("max-unacknowledged-ms") == 0;
         let place = Place {
             run_id: info.run_id.clone(),
             master: master.member.to_string(),

@@ -81,13 +81,8 @@ fn each_flag_takes_its_lines_away() {
         ("--no-strict-trust", "\nsentinel strict-trust yes"),
         ("--no-appendonly", "\nappendonly yes"),
         ("--no-appendonly", "\nruntime-dir /run/redoubt/node-6379\n"),
-        ("--no-appendonly", "\nsentinel recover-after-power-cut mymaster yes"),
-        ("--no-in-sync", "\nsentinel recover-after-power-cut mymaster yes"),
-        ("--no-appendonly", "\nsync-when-alone yes\n"),
-        ("--no-in-sync", "\nsync-when-alone yes\n"),
         ("--no-maxmemory", "\nmaxmemory "),
         ("--no-in-sync", "\ntarget-sync-replicas 1"),
-        ("--no-down-on-refused", "\nsentinel down-on-refused mymaster 50\n"),
     ] {
         for (flags, expected) in
             [("--mode sentinel".into(), true), (format!("--mode sentinel {flag}"), false)]
@@ -104,19 +99,32 @@ fn each_flag_takes_its_lines_away() {
 }
 
 #[test]
-fn a_cluster_has_in_sync_sets_and_heeds_refusals_unless_a_flag_says_otherwise() {
-    for (flags, ports, expected) in
-        [("", 2, true), (" --one-shard", 1, true), (" --no-in-sync --no-down-on-refused", 2, false)]
-    {
+fn a_cluster_has_in_sync_sets_unless_a_flag_says_otherwise() {
+    for (flags, ports, expected) in [("", 2, true), (" --one-shard", 1, true), (" --no-in-sync", 2, false)] {
         let folder = tempfile::tempdir().unwrap();
         init(folder.path(), &format!("--mode cluster{flags} --out @ {HOSTS}")).unwrap();
         let files = contents(folder.path());
         let nodes: Vec<_> = files.values().filter(|text| text.contains("\ncluster-enabled yes")).collect();
         assert_eq!(nodes.len(), 3 * ports, "{flags}");
-        for line in
-            ["\ntarget-sync-replicas 1", "\ncluster-down-on-refused 50\n", "\nrecover-after-power-cut yes"]
-        {
-            assert!(nodes.iter().all(|text| text.contains(line) == expected), "{flags}: {line}");
+        assert!(nodes.iter().all(|text| text.contains("\ntarget-sync-replicas 1") == expected), "{flags}");
+    }
+}
+
+#[test]
+fn the_limit_for_refusals_is_written_where_its_default_would_be_wrong() {
+    for (flags, value) in [
+        ("", None),
+        (" --no-down-on-refused", Some("0")),
+        (" --no-in-sync", Some("50")),
+        (" --no-in-sync --no-down-on-refused", None),
+    ] {
+        for mode in ["sentinel", "cluster"] {
+            let folder = tempfile::tempdir().unwrap();
+            init(folder.path(), &format!("--mode {mode}{flags} --out @ {HOSTS}")).unwrap();
+            let files = contents(folder.path());
+            let line =
+                files.values().flat_map(|text| text.lines()).find(|it| it.contains("down-on-refused "));
+            assert_eq!(line.and_then(|line| line.rsplit(' ').next()), value, "{mode}{flags}");
         }
     }
 }

@@ -367,8 +367,7 @@ fn connect_anew(ctl: &Ctl, deployment: &Deployment, kind: Kind) -> Result {
 fn settle_set(ctl: &Ctl, deployment: &Deployment, nodes: &[Reached<'_>], name: &str, value: &str) -> Result {
     ctl.survey_until(|now| {
         let is_recorded = |master: &&Node| {
-            let is_wanted =
-                master.number("target-sync-replicas") + master.number("max-unacknowledged-ms") > 0;
+            let is_wanted = master.set_size() + master.number("max-unacknowledged-ms") > 0;
             master.member.info.insync_state == Some(if is_wanted { State::Serving } else { State::Off })
         };
         // A master that is down and has been replaced serves nothing.

@@ -177,6 +177,9 @@ fn concerns(deployment: &Deployment, record: &Record) -> bool {
         Event::Failover(failover) if deployment.mode == Mode::Sentinel => {
             failover.master == clipped(&deployment.name)
         }
+        Event::SetEnded { master, .. } if deployment.mode == Mode::Sentinel => {
+            master == clipped(&deployment.name)
+        }
         Event::VipOutage { master, .. } => master == clipped(&deployment.name),
         _ => true,
     }

@@ -32,6 +32,7 @@ pub fn details(event: &Event) -> String {
         Event::SetRaised { from, to } => {
             format!("was told that a switchover raises target-sync-replicas from {from} to {to}")
         }
+        Event::SetEnded { reason, .. } => format!("ended the automatic in-sync set, since {reason}"),
         Event::SlotsLost { slots } => format!("was told that `recover` gave up the keys of {slots} slots"),
         Event::VipMoved { addresses } => {
             format!("was told that a switchover has moved the route of {}", joined(addresses, ", "))

@@ -2,7 +2,7 @@
 //!
 //! The kernel keeps what a killed process wrote, synced or not. A node writes before it acknowledges
 //! (`commit.rs`), so it may go on as the same copy, unless the machine has crashed or somebody has changed the file. The mark
-//! rules out both. It lies in `runtime-dir`, holds for one boot and one folder, and names the copy and the place in the
+//! rules out both. It lies in `runtime-dir` or in shared memory, holds for one boot and one folder, and names the copy and the place in the
 //! replication history that the file had reached before the last acknowledgement.
 //!
 //! ```text
@@ -16,8 +16,9 @@ mod page;
 mod tests;
 
 use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Duration;
@@ -38,10 +39,15 @@ const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 /// The version of the mark's layout. A mark of another version proves nothing.
 const FORMAT: u32 = 1;
 
-/// A node's mark. Without `runtime-dir` it is never in use.
+/// The beginning of the folder for the marks of one user's nodes that have no `runtime-dir`.
+const SHARED_MEMORY: &str = "/dev/shm/redoubt-";
+
+/// A node's mark. The default has no path, and is never in use.
 #[derive(Debug, Default)]
 pub struct Mark {
-    file: Option<(Page, PathBuf)>,
+    path: Option<PathBuf>,
+    /// The mapped file, once the node has tried to open it.
+    page: OnceLock<Option<Page>>,
     /// The mark speaks for the node's present copy.
     is_in_use: AtomicBool,
     /// The checksum that ties the mark to this boot and folder.
@@ -53,15 +59,34 @@ pub struct Mark {
 }
 
 impl Mark {
-    /// Opens the mark that the node's last run has left, or a new one.
+    /// Opens the mark that the node's last run has left. A new one is made now only in a stated `runtime-dir`.
     pub fn open(config: &Config) -> Mark {
-        let Some(dir) = &config.runtime_dir else { return Mark::default() };
-        let (dir, folder) = (config.dir.join(dir), config.dir.join(&config.appenddirname));
+        let dir = match &config.runtime_dir {
+            Some(dir) => config.dir.join(dir),
+            None => format!("{SHARED_MEMORY}{}", nix::unistd::geteuid()).into(),
+        };
         // Several nodes may share the runtime directory.
+        let folder = config.dir.join(&config.appenddirname);
         let path = dir.join(format!("mark-{:016x}", crc64(folder.as_os_str().as_bytes())));
-        let page = fs::create_dir_all(dir).and_then(|()| Page::open(&path));
-        let page = page.inspect_err(|error| warn(&path, error)).ok();
-        Mark { file: page.map(|page| (page, path)), ..Mark::default() }
+        let is_due = config.runtime_dir.is_some() || path.exists();
+        let mark = Mark { path: Some(path), ..Mark::default() };
+        if is_due {
+            mark.page();
+        }
+        mark
+    }
+
+    /// Makes the mark's file if the node has none yet, because it has joined an in-sync set. Blocks once.
+    pub fn create(&self) {
+        if self.page.get().is_none() && self.page().is_some() {
+            self.store_origin();
+        }
+    }
+
+    fn page(&self) -> Option<&Page> {
+        let path = self.path.as_ref()?;
+        let open = || make_folder_of(path).and_then(|()| Page::open(path));
+        self.page.get_or_init(|| open().inspect_err(|error| warn(path, error)).ok()).as_ref()
     }
 
     /// The copy and the place that the mark names, unless it has no place.
@@ -91,17 +116,17 @@ impl Mark {
     }
 
     fn words(&self) -> Option<&Words> {
-        self.file.as_ref().map(|(page, _)| page.words())
+        self.page.get()?.as_ref().map(Page::words)
     }
 
     /// Whether the node has a mark that it can use.
     pub fn exists(&self) -> bool {
-        self.file.is_some()
+        self.words().is_some()
     }
 
     /// Ties the mark to this boot, and to the `folder` in which the append-only file is about to be written. Blocks.
     pub(super) fn tie_to(&self, folder: &Path) {
-        let Some((_, path)) = self.file.as_ref() else { return };
+        let Some(path) = &self.path else { return };
         self.origin.store(origin(folder).inspect_err(|error| warn(path, error)).unwrap_or(0), SeqCst);
         self.store_origin();
     }
@@ -143,7 +168,7 @@ impl Mark {
     pub fn erase(&self) {
         self.speak_for(None, 0);
         // A file that stays names no copy, and is gone after the next boot.
-        self.file.as_ref().inspect(|(_, path)| drop(fs::remove_file(path)));
+        self.path.as_ref().filter(|_| self.exists()).inspect(|path| drop(fs::remove_file(path)));
     }
 
     /// Makes the mark tell no place, before the file goes back to an earlier one.
@@ -192,9 +217,23 @@ fn origin(folder: &Path) -> io::Result<u64> {
     Ok(crc64(format!("{FORMAT} {boot} {} {born_ns} {}", found.ino(), folder.display()).as_bytes()))
 }
 
+/// Makes the folder of the mark at `path`. Anybody may write into shared memory, so a folder there has to be the user's own.
+fn make_folder_of(path: &Path) -> io::Result<()> {
+    let dir = path.parent().unwrap_or(path);
+    if !dir.as_os_str().as_bytes().starts_with(SHARED_MEMORY.as_bytes()) {
+        return fs::create_dir_all(dir);
+    }
+    fs::DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
+    let found = dir.symlink_metadata()?;
+    if found.is_dir() && found.uid() == nix::unistd::geteuid().as_raw() {
+        return Ok(());
+    }
+    Err(io::Error::other("its folder is a link, or belongs to another user"))
+}
+
 fn warn(path: &Path, error: &io::Error) {
     warning!(
-        "Can't use {}: {error}. If this node is killed, it returns as a new copy. Make its folder writable, or correct the directive 'runtime-dir'.",
+        "Can't use {}: {error}. If this node is killed, it returns as a new copy. Make its folder writable, or name another with the directive 'runtime-dir'.",
         path.display()
     );
 }

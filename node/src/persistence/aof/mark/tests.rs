@@ -92,7 +92,7 @@ fn a_mark_holds_for_one_folder_one_boot_and_one_copy() {
 fn a_damaged_mark_proves_nothing() {
     for length in [0, 31, 33] {
         let (_dir, config, mark) = running();
-        let path = mark.file.as_ref().unwrap().1.clone();
+        let path = mark.path.clone().unwrap();
         drop(mark);
         fs::File::options().write(true).open(path).unwrap().set_len(length).unwrap();
         assert_eq!(copy_at(&config, at(b'a', 700)), None);

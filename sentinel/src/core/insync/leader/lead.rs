@@ -5,11 +5,11 @@
 
 use redoubt_insync::lead::{Outline, Stepped};
 use redoubt_insync::record::Holder;
-use redoubt_insync::round::{Entry, Proposal, Round, Task};
+use redoubt_insync::round::{Entry, Proposal, Quorum, Round, Task};
 use redoubt_insync::{LONGEST_ACK_TIMEOUT_MS, Order, Step};
 
 use super::scene::Node;
-use super::stand::{Change, Stage};
+use super::stand::{Change, Stage, may_lack_majority};
 use super::{Action, Leader, Plan, Purpose, Scene, Verb};
 use crate::core::Level;
 use crate::core::coordinated::catch_up_ms;
@@ -26,11 +26,11 @@ impl Leader {
         let Some(round) = self.change.as_ref().and_then(Change::round) else { return Ok(false) };
         let (purpose, base) = (plan.purpose, round.base().filter(|base| base.settings.is_on()));
         // An accepted loss may start from an outdated record.
-        let newest = if purpose == Purpose::Replace(Cause::AcceptLoss) { None } else { base };
+        let newest = if may_lack_majority(purpose) || purpose == Purpose::Refound { None } else { base };
         // The purpose may be another than that for which the votes were enough.
         if let Some(base) = newest {
             scene.check_majority(base, round.voters())?;
-        } else if purpose == Purpose::Start {
+        } else if matches!(purpose, Purpose::Start | Purpose::Refound) {
             scene.check_founders(round.voters().len())?;
             scene.check_everybody(round.voters())?;
         }
@@ -55,6 +55,9 @@ impl Leader {
             )),
             Purpose::Replace(Cause::PowerCut) => Some(format!(
                 "All nodes of the in-sync set of {name} have restarted with data loss, as in a power cut. {addr} has the most data and goes on (recover-after-power-cut). Writes that no disk had synced are lost."
+            )),
+            Purpose::Refound => Some(format!(
+                "The Sentinels of {name} have lost their record of the in-sync set. They make a new one around {addr}, which still serves"
             )),
             _ => None,
         };
@@ -110,6 +113,9 @@ impl Leader {
                 if let Purpose::Replace(cause) = *purpose {
                     (self.order, self.led) = (None, Some((record.config_epoch, cause)));
                 }
+                if let Purpose::End(why) = *purpose {
+                    self.actions.push(Action::Ended(why));
+                }
                 self.actions.push(Action::Save { step });
                 self.keep_record(record);
                 self.ask_voters(scene, Verb::Write, &mut Due::never())?;
@@ -151,15 +157,22 @@ impl Leader {
         // Sentinels that do not know us may have made a first record of their own. The node decides between their record
         // and ours.
         let base_epoch = round.base().map_or(0, |base| base.epoch);
-        if seen.knows_set_after(base_epoch) && plan.purpose != Purpose::Replace(Cause::AcceptLoss) {
+        let expects_that = matches!(plan.purpose, Purpose::Replace(Cause::AcceptLoss) | Purpose::Refound);
+        if seen.knows_set_after(base_epoch) && !expects_that {
             return Err("the node knows a record that we lack".into());
         }
         if round.heed(seen.status.copy, seen.status.promised) { self.begin_phase(scene) } else { Ok(false) }
     }
 
     pub(super) fn write_step(&mut self, scene: &Scene<'_>, due: &mut Due) -> Stepped {
-        let Some(Change { stage: Stage::Round(round), .. }) = &mut self.change else { return Ok(false) };
-        if round.tally_writes(scene.usual_quorum(&round.poll().agreed)) {
+        let Some(Change { stage: Stage::Round(round), purpose, .. }) = &mut self.change else {
+            return Ok(false);
+        };
+        let agreed = &round.poll().agreed;
+        let ends_alone = round.record().is_some_and(|record| scene.ends_alone(*purpose, record));
+        let is_on_our_disk = scene.own_seat().is_some_and(|seat| agreed.contains(&seat));
+        let quorum = if ends_alone && is_on_our_disk { Quorum::Waived } else { scene.usual_quorum(agreed) };
+        if round.tally_writes(quorum) {
             return self.begin_phase(scene);
         }
         self.ask_voters(scene, Verb::Write, due)
@@ -169,8 +182,11 @@ impl Leader {
         let Some(Change { stage: Stage::Round(round), plan: Some(plan), .. }) = &self.change else {
             return Ok(false);
         };
-        if scene.outcome(round, plan.node)?.is_none() {
-            return Ok(false);
+        match scene.outcome(round, plan.node) {
+            Ok(None) => return Ok(false),
+            // A set ends also if its master is gone, or runs another program.
+            Err(why) if !matches!(plan.purpose, Purpose::End(_)) => return Err(why),
+            _ => {}
         }
         if round.record().is_some_and(|record| record.appointed == record.epoch) {
             self.actions.push(Action::Gather(plan.clone()));
@@ -191,6 +207,12 @@ impl<'a> Scene<'a> {
         let link = self.link(node).ok_or("the node is forgotten")?;
         let is_replica = link.seen.as_ref().is_some_and(|seen| !seen.is_master);
         let survey = Action::Survey { node, step };
+        if let Purpose::End(why) = plan.purpose {
+            let serves =
+                link.seen.as_ref().is_some_and(|seen| seen.serves_set() && seen.status.copy == order.copy);
+            let order = Order { step: Step::End(why), ..order };
+            return Ok(if serves { vec![Action::Order { node, order, step }, survey] } else { Vec::new() });
+        }
         Ok(match order.step {
             Step::Yield => vec![Action::Pause { node, step }, Action::Order { node, order, step }, survey],
             Step::Ask(..) if is_replica => vec![Action::Promote { node, order }, survey],
@@ -201,6 +223,9 @@ impl<'a> Scene<'a> {
     fn next_record(&self, round: &Round, plan: &Plan, nodes: &[Node<'_>]) -> Option<Record> {
         let (epoch, voters) = (round.epoch(), round.voters());
         let base = round.base().filter(|base| base.settings.is_on() || plan.purpose == Purpose::Reappoint);
+        if let Purpose::End(_) = plan.purpose {
+            return Some(Record { epoch, settings: plan.settings, replicas: Vec::new(), ..base?.clone() });
+        }
         let master = nodes.iter().find(|node| node.key == plan.node)?;
         let addr_of =
             |node: &Node<'_>| (node.addr.announced(self.announces_hostnames).to_owned(), node.addr.port);

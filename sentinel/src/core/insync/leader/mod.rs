@@ -8,6 +8,7 @@
 //! |---|---|
 //! | `scene.rs` | the input |
 //! | `plan.rs`, `view.rs` | whether a change is due, and the questions to the planner |
+//! | `automatic.rs` | when an automatic set begins and ends |
 //! | `seats.rs` | which Sentinels count |
 //! | `sites.rs` | Sentinels and nodes that stand by at another site |
 //! | `stand.rs` | the steps up to the reading |
@@ -15,6 +16,7 @@
 //! | `lead.rs` | the steps from the reading on |
 //! | `voter.rs` | the answers to other leaders |
 
+mod automatic;
 mod lead;
 mod objection;
 mod plan;
@@ -31,7 +33,7 @@ pub use plan::Plan;
 use redoubt_insync::lead::{self as shared, Blockage};
 use redoubt_insync::plan::Stopwatch;
 use redoubt_insync::round::Phase;
-use redoubt_insync::{CopyId, Order};
+use redoubt_insync::{CopyId, Ending, Order};
 pub use scene::{Scene, Voter, Watched};
 pub use voter::Verb;
 
@@ -93,6 +95,8 @@ pub enum Action {
     Elected(LinkKey),
     /// The replicas have all that the paused master has.
     CaughtUp,
+    /// We have ended the automatic set.
+    Ended(Ending),
     /// A stranded master could not be moved.
     StaysStranded,
     /// Publish this warning about the master, with a text behind it.
@@ -123,6 +127,8 @@ pub struct Leader {
     at_work: Option<(String, u64, Ms)>,
     /// An operator's failover that has not begun, and the time at which it expires.
     order: Option<(Cause, Ms)>,
+    /// That failover needs the end of the automatic set.
+    order_ends_set: bool,
     /// The copies that failed to obey an `ask` order, the latest last. Other copies are asked first.
     disobedient: Vec<CopyId>,
     /// How often the current master has paused its writes for us without a handover following, and when it may be

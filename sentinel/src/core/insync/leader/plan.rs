@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use redoubt_insync::plan::{self, Obstacle, Switchover, View};
 use redoubt_insync::record::Holder;
-use redoubt_insync::{CopyId, Set, Settings, Sickness, State};
+use redoubt_insync::{CopyId, FEWEST_VOTERS, Set, Settings, Sickness, State};
 
 use super::scene::Node;
 use super::{Leader, Purpose, Scene};
@@ -81,6 +81,11 @@ impl Leader {
         if order == Some(Cause::AcceptLoss) {
             return scene.plan_loss(in_force, nodes);
         }
+        if let Some(plan) = in_force.and_then(|base| {
+            self.plan_end(scene, base, nodes).or_else(|| scene.plan_refounding(Some(base), nodes))
+        }) {
+            return Ok(Some(plan));
+        }
         let epoch = base.map_or(0, |base| base.epoch);
         // A record of ours would outbid the takeover of the other site, whose Sentinels we may hear only after its nodes.
         let matters = |node: &&Node<'_>| {
@@ -92,6 +97,9 @@ impl Leader {
         };
         if let Some(node) = nodes.iter().filter(matters).find(|node| node.seen.knows_set_after(epoch)) {
             scene.ensure_loaded(nodes)?;
+            if let (None, Some(plan)) = (in_force, scene.plan_refounding(None, nodes)) {
+                return Ok(Some(plan));
+            }
             return Err(format!(
                 "{} knows a record of epoch {}, which this Sentinel lacks. Start the Sentinels that have it. If their files are lost: {}. For a fresh start, stop the nodes and remove their *.insync files",
                 node.addr.name(true),
@@ -176,19 +184,26 @@ impl Leader {
                 node.may_lead &= scene.refuges.iter().flatten().any(|refuge| *refuge == node.key);
             }
         }
-        let (to, unwilling) = match (scene.successor, cause) {
+        let (to, unwilling) = match (scene.successor, cause, &master.seen.status.successor) {
             // A successor that an operator has named gets its try even if it has disobeyed before.
-            (Some(named), Cause::Coordinated) => {
+            (Some(named), Cause::Coordinated, _) => {
                 (Some(nodes.iter().find(|node| named.same(node.addr))?.key), Set::default())
+            }
+            (_, Cause::Handover, Some(named)) => {
+                let is_named =
+                    |node: &&Node<'_>| [true, false].iter().any(|by_host| node.addr.name(*by_host) == *named);
+                (Some(nodes.iter().find(is_named)?.key), Set::default())
             }
             _ => (None, self.pass_over_unwilling(&mut view, Some(master.key))),
         };
-        let master_leaves = matches!(cause, Cause::Handover | Cause::Sick);
+        // A member has every acknowledged write also without a pause, but the old master may then be ahead of it.
+        let pauses = !scene.link(master.key).is_some_and(|link| link.refusals.stands("PAUSE", scene.now));
+        let master_leaves = matches!(cause, Cause::Handover | Cause::Sick) || !pauses;
         let terms = Switchover { to, needs_health: cause == Cause::Sick, master_leaves };
         let mut choice = view.switchover(terms)?;
         choice.set.0.retain(|copy| !unwilling.contains(*copy));
         let plan = Plan::of(Purpose::Replace(cause), choice, nodes, base.settings)?;
-        Some(Plan { yielder: Some(master.key), ..plan })
+        Some(Plan { yielder: pauses.then_some(master.key), ..plan })
     }
 
     /// Keeps the members that have disobeyed an order from taking over, and returns their copies. If that would leave
@@ -219,10 +234,15 @@ impl Leader {
         }
         let missed_end =
             status.state != State::Off || nodes.iter().any(|node| node.seen.knows_set_after(status.epoch));
+        let is_automatic = status.is_automatic
+            && self.order.is_none()
+            && scene.check_automatic_start(master).is_ok()
+            && !scene.is_guarded;
         let settings = match &status.wish {
-            Some(wish) => wish.settings,
-            None if missed_end => Settings::default(),
-            None => return Ok(None),
+            Some(wish) if !wish.settings.is_automatic => wish.settings,
+            _ if is_automatic => Settings::AUTOMATIC,
+            _ if missed_end => Settings::default(),
+            _ => return Ok(None),
         };
         if master.is_loading {
             return Err("the master loads its dataset".into());
@@ -267,7 +287,13 @@ impl Leader {
     ) -> Option<Plan> {
         let same = Plan { set: base.set(), ..Plan::new(Purpose::Amend, master, base.settings) };
         if let Some(wish) = &master.seen.status.wish {
-            return Some(Plan { set: wish.set.clone(), settings: wish.settings, ..same });
+            // A set that somebody has asked for becomes automatic only if all Sentinels can keep it so.
+            let has_to_wait = wish.settings.is_automatic
+                && !base.settings.is_automatic
+                && scene.check_automatic_voters().is_err();
+            let settings = if has_to_wait { base.settings } else { wish.settings };
+            let is_news = !has_to_wait || wish.set != base.set();
+            return is_news.then(|| Plan { set: wish.set.clone(), settings, ..same });
         }
         // A node that some leader has asked to become the master may be demoted only under a later record.
         if !base.former_seats.is_empty() || nodes.iter().any(|node| node.seen.status.promised > base.epoch) {
@@ -315,10 +341,32 @@ impl Scene<'_> {
         let settings = base
             .map(|base| base.settings)
             .or(wished)
+            .or_else(|| nodes.iter().find_map(|node| node.seen.status.settings))
             .unwrap_or(Settings { target: 1, ..Settings::default() });
         let master = nodes.iter().find(|node| node.key == choice.master);
         let settings = master.map_or(settings, |master| settings.served_from(master.seen.status.site));
         Ok(Plan::of(Purpose::Replace(Cause::AcceptLoss), choice, nodes, settings))
+    }
+
+    /// Plans a new record around a master that serves, if the Sentinels lack its record, or have `base` and have lost most of its seats.
+    /// The master and its set stay, so nothing is lost. No other majority may be left: as many Sentinels vote as `base` has seats,
+    /// and every member is in reach and has heard of no later leader.
+    fn plan_refounding(&self, base: Option<&Record>, nodes: &[Node<'_>]) -> Option<Plan> {
+        let master =
+            nodes.iter().find(|node| node.key == self.named && node.seen.status.state == State::Serving)?;
+        let (status, seats) = (&master.seen.status, self.seats_in_reach());
+        let has_lost_record = base.is_none_or(|base| {
+            let all = &base.seats | &base.former_seats;
+            base.epoch <= status.epoch && !base.is_majority(&seats) && seats.len() >= all.len()
+        });
+        let set = status.set.as_ref().filter(|_| has_lost_record && self.has_listened)?;
+        let is_undisturbed = set.0.iter().all(|copy| nodes.iter().any(|node| node.copy() == *copy))
+            && nodes.iter().all(|node| node.seen.status.promised <= status.promised);
+        let has_all_voters = seats.len() >= FEWEST_VOTERS
+            && self.check_founders(seats.len()).and(self.check_everybody(&seats)).is_ok();
+        let settings = status.settings.filter(|settings| !settings.serving.is_named())?;
+        (is_undisturbed && has_all_voters)
+            .then(|| Plan { set: set.clone(), ..Plan::new(Purpose::Refound, master, settings) })
     }
 
     /// Plans the first record of the listed nodes, under the conditions of `founding.rs`.

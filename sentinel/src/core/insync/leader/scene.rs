@@ -46,6 +46,9 @@ pub struct Scene<'a> {
     pub is_switching: bool,
     /// An ordinary failover is under way.
     pub has_failover: bool,
+    /// We are about to stop watching the master, and the other Sentinels have heard that.
+    pub leaves: bool,
+    pub has_said_farewell: bool,
     pub is_tilted: bool,
     /// Every Sentinel that watches the master has had time to send a hello message.
     pub has_listened: bool,

@@ -6,10 +6,10 @@
 use std::collections::BTreeSet;
 
 use rand::{Rng, RngExt};
-use redoubt_insync::Set;
 use redoubt_insync::lead::{DueChange, STEP_MS, STRAGGLERS_MS, Stepped, next_epoch, pause_ms};
 use redoubt_insync::record::{HIGHEST_EPOCH, has_leapt};
 use redoubt_insync::round::{Phase, Poll, Quorum, Round};
+use redoubt_insync::{Ending, Set};
 
 use super::{Action, Leader, Plan, Purpose, Scene, Verb};
 use crate::core::Level;
@@ -19,7 +19,7 @@ use crate::core::model::{Addr, Cause};
 use crate::core::timers::{Due, FRESH_INFO_MS, Ms};
 
 /// How long an operator's failover is retried.
-const ORDER_MS: Ms = 5000;
+pub(super) const ORDER_MS: Ms = 5000;
 /// The time after which an obstacle to a change is logged.
 const LASTING_MS: Ms = 1000;
 
@@ -76,6 +76,18 @@ impl Change {
 
     pub fn is_failover(&self) -> bool {
         self.round().is_some() && matches!(self.purpose, Purpose::Replace(_))
+    }
+}
+
+/// Whether an operator has ordered the change, and may go on without a majority of the seats.
+pub(super) fn may_lack_majority(purpose: Purpose) -> bool {
+    matches!(purpose, Purpose::Replace(Cause::AcceptLoss) | Purpose::End(Ending::Failover))
+}
+
+impl Scene<'_> {
+    /// Whether the set of `record` ends for an operator's failover, and no majority of its seats is in reach.
+    pub(super) fn ends_alone(&self, purpose: Purpose, record: &Record) -> bool {
+        purpose == Purpose::End(Ending::Failover) && !record.is_majority(&self.seats_in_reach())
     }
 }
 
@@ -141,7 +153,7 @@ impl Leader {
         seats: &BTreeSet<Seat>,
     ) -> Result<(), String> {
         if let Some(record) = self.record_for(purpose)
-            && purpose != Purpose::Replace(Cause::AcceptLoss)
+            && !may_lack_majority(purpose)
         {
             scene.check_majority(record, seats)?;
         }
@@ -150,7 +162,11 @@ impl Leader {
 
     /// The record whose seats vote on a change for `purpose`, if there is one.
     fn record_for(&self, purpose: Purpose) -> Option<&Record> {
-        if purpose == Purpose::Reappoint { self.record.as_ref() } else { self.in_force() }
+        match purpose {
+            Purpose::Reappoint => self.record.as_ref(),
+            Purpose::Refound => None,
+            _ => self.in_force(),
+        }
     }
 
     /// Checks what Sentinels require of `seats` beside a majority or in its place, and says which of the two it is.
@@ -165,6 +181,15 @@ impl Leader {
         if purpose == Purpose::Replace(Cause::AcceptLoss) && scene.check_majority(record, seats).is_err() {
             scene.check_survivors(record, seats)?;
             return Ok(Quorum::Waived);
+        }
+        if scene.ends_alone(purpose, record) {
+            // As in Redis, an operator's failover needs no other Sentinel. Those in reach vote all the same.
+            let has_all = scene.seats_in_reach().is_subset(seats);
+            return if has_all {
+                Ok(Quorum::Waived)
+            } else {
+                Err("not all Sentinels in reach have voted".into())
+            };
         }
         if purpose == Purpose::Replace(Cause::Down) && seats.len() < scene.cfg.quorum as usize {
             return Err("fewer Sentinels than the quorum are in reach".into());
@@ -210,6 +235,7 @@ impl Leader {
         let has_answered = |copy| nodes.iter().any(|node| node.seen.status.copy == copy);
         let wait_ms = match (plan.purpose, base) {
             // A missing INFO can only cost us a new member's address, so wait briefly at most.
+            (Purpose::End(_), _) if nodes.iter().any(|node| node.key == plan.node) => 0,
             (Purpose::Amend | Purpose::Tidy, Some(base)) => {
                 if plan.set.0.iter().all(|copy| base.has(*copy) || has_answered(*copy)) {
                     0
@@ -271,7 +297,8 @@ impl Leader {
         }
         let from = now + if purpose == Purpose::Tidy { scene.leisure_ms } else { 0 };
         let waiting = self.due_change.get_or_insert(DueChange { purpose, since: now, from, failures: 0 });
-        if !due.passed(now, waiting.from + if self.order.is_some() { 0 } else { scene.turn_delay_ms }) {
+        let is_ours_alone = self.order.is_some() || scene.leaves;
+        if !due.passed(now, waiting.from + if is_ours_alone { 0 } else { scene.turn_delay_ms }) {
             return false;
         }
         let stage = Stage::Look(Poll::new(self.next_step(), now));
@@ -281,7 +308,7 @@ impl Leader {
     }
 
     /// A new number for a step.
-    pub(super) fn next_step(&mut self) -> u64 {
+    pub fn next_step(&mut self) -> u64 {
         self.steps += 1;
         self.steps
     }
@@ -300,8 +327,8 @@ impl Leader {
         let lacks_majority = |record: &Record| {
             !record.is_majority(&in_reach) || scene.seats_for_takeover(record, &in_reach).is_some()
         };
-        let goes_alone =
-            purpose == Purpose::Replace(Cause::AcceptLoss) && self.in_force().is_none_or(lacks_majority);
+        let goes_alone = purpose == Purpose::Refound
+            || (may_lack_majority(purpose) && self.in_force().is_none_or(lacks_majority));
         let stands_by = self.in_force().is_some_and(|record| record.settings.serving.leaves_out(scene.site));
         let epoch = next_epoch(known, goes_alone, stands_by);
         self.actions.extend([Action::Promise(epoch), Action::Stood]);
@@ -409,7 +436,7 @@ impl Leader {
         self.check_voters(scene, Purpose::Replace(cause), &scene.seats_in_reach()).map_err(|why| {
             format!("NOQUORUM A master with an in-sync set is not replaced without votes: {why}")
         })?;
-        self.order = Some((cause, scene.now + ORDER_MS));
+        (self.order, self.order_ends_set) = (Some((cause, scene.now + ORDER_MS)), false);
         self.actions.push(Action::RefreshNodes);
         // The INFO of a member that has just joined may not have arrived yet.
         let is_replica =

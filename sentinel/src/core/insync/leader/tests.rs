@@ -41,6 +41,7 @@ fn start() -> (Stage, Leader) {
         offset: 9,
         priority: 100,
         may_differ,
+        is_linked: true,
         is_blank,
         was_loading,
     });
@@ -90,6 +91,8 @@ impl Stage {
             is_guarded: false,
             is_switching: false,
             has_failover: false,
+            leaves: false,
+            has_said_farewell: false,
             is_tilted: false,
             has_listened: true,
             turn_delay_ms: 0,

@@ -70,6 +70,7 @@ impl Scene<'_> {
         let mistake = match self.planted.get() {
             Some(Mistake::PromotesOutsider) => Some(plan::Mistake::PromotesOutsider),
             Some(Mistake::RecoversTooEarly) => Some(plan::Mistake::RecoversTooEarly),
+            Some(Mistake::RecoversWithoutMember) => Some(plan::Mistake::RecoversWithoutMember),
             _ => None,
         };
         let mut roster = base.map(Roster::from).unwrap_or_default();

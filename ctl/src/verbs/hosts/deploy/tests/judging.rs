@@ -294,32 +294,31 @@ fn an_older_folder_gains_the_lines_of_init_and_keeps_its_own() {
     for own in site.folder.hosts.values_mut() {
         let before = own[NODE].clone();
         files::edit(own, NODE, |file| {
-            ["runtime-dir", "sync-when-alone"].into_iter().for_each(|name| file.replace(&name.into(), []));
+            file.replace(&"runtime-dir".into(), []);
             file.drop_emptied_paragraphs(&before);
         });
     }
     let older = site.folder.hosts.clone();
-    append(
-        site.folder.hosts.get_mut("10.0.0.2").unwrap(),
-        NODE,
-        "runtime-dir /run/own\n# sync-when-alone yes",
-    );
-    assert!(site.news().contains(&"    sync-when-alone yes".into()));
+    for (host, line) in [("10.0.0.2", "runtime-dir /run/own"), ("10.0.0.3", "# runtime-dir /run/none")] {
+        append(site.folder.hosts.get_mut(host).unwrap(), NODE, line);
+    }
+    assert!(site.news().contains(&"    runtime-dir /run/redoubt/node-6379".into()));
     site.add_new_lines();
     let changed =
         |at: usize| changes::of_file(NODE, &site.machines[at].facts.files, site.wanted(&site.machines[at]));
     assert_eq!(
-        [changed(0), changed(1)],
+        [changed(0), changed(1), changed(2)],
         [
             NODE,
-            "node-6379.conf (runtime-dir: /run/redoubt/node-6379 -> /run/own, sync-when-alone: yes -> (none))"
+            "node-6379.conf (runtime-dir: /run/redoubt/node-6379 -> /run/own)",
+            "node-6379.conf (runtime-dir: /run/redoubt/node-6379 -> (none))"
         ]
     );
     assert!(site.news().is_empty());
 
     site.folder.hosts = older;
     in_folder(&mut site, NODE, "appendonly no");
-    assert!(site.news().is_empty(), "these lines need an append-only file");
+    assert!(site.news().is_empty(), "that line needs an append-only file");
 }
 
 #[test]

@@ -1,0 +1,169 @@
+//! Runs with `target-sync-replicas auto`, in which the operator gives Redis's commands amid the faults.
+//!
+//! - The sets begin by themselves, and their promise holds like that of any other.
+//! - One ends only for a reason that an operator's act has given, since the cluster was last whole.
+//! - It then forms again by itself, and the promise begins anew. The run promises nothing in between.
+//!
+//! ```text
+//! REDOUBT_AUTOMATIC_SEED=17 cargo test -p redoubt-cluster shards::automatic::faults -- --nocapture
+//! ```
+
+use rand::RngExt;
+use redoubt_insync::{Ending, Mistake as OfMember, Settings};
+use redoubt_simkit::seeds::Seeds;
+
+use super::Sets;
+use crate::mistakes::Mistake;
+use crate::sim::faults::Fault;
+use crate::sim::plan::Plan;
+use crate::sim::world::World;
+use crate::{Cluster, Command, Ms, SlotChange, Takeover};
+
+/// The operator's acts since the cluster was last whole, and their effect.
+#[derive(Debug, Default)]
+pub(super) struct Acts {
+    /// The reasons for which a set may end.
+    reasons: Vec<Ending>,
+    pub have_ended_set: bool,
+}
+
+impl Acts {
+    /// The further time that the sets may need to form again.
+    pub fn delay_ms(&self) -> Ms {
+        if self.have_moved_slots() { 65_000 } else { 0 }
+    }
+
+    fn have_moved_slots(&self) -> bool {
+        self.reasons.contains(&Ending::OpenSlot)
+    }
+}
+
+impl World {
+    /// Notes the reason that a command may give a set to end.
+    pub(in crate::sim) fn note_act(&mut self, command: &Command) {
+        self.shards.acts.reasons.extend(match command {
+            Command::Failover(Takeover::Alone) => Some(Ending::Takeover),
+            Command::Failover(_) => Some(Ending::Failover),
+            Command::SetSlot { .. } => Some(Ending::OpenSlot),
+            Command::Forget(_) | Command::Reset { .. } => Some(Ending::VotersLeft),
+            _ => None,
+        });
+    }
+
+    /// Checks the reason for which a host ends its set.
+    pub(in crate::sim) fn check_ending(&mut self, host: usize, reason: &str) {
+        if !self.shards.acts.reasons.iter().any(|given| given.to_string() == reason) {
+            self.checks
+                .break_rule(self.now, format!("host {host} ends its set without cause, as if {reason}"));
+        }
+        (self.shards.acts.have_ended_set, self.shards.promise.is_over) = (true, true);
+    }
+
+    /// Sends SIGTERM to some hosts at once.
+    pub(super) fn stop_some(&mut self) {
+        self.shards.acts.reasons.push(Ending::VotersLeft);
+        for host in 0..self.hosts.len() {
+            if self.rng.random_bool(0.4) {
+                self.ask(host, |bus, now| bus.set_shutting_down(now, true));
+                let delay = self.rng.random_range(20..200);
+                self.schedule(delay, Fault::Kill { host });
+            }
+        }
+    }
+
+    /// Repairs what an interrupted move has left on a host, as `redis-cli --cluster fix` does: it closes the open slots, and gives
+    /// an owner the slot that it has forgotten.
+    pub(super) fn close_slots(&mut self, host: usize) {
+        let Some(bus) = self.bus(host).filter(|_| self.shards.acts.have_moved_slots()) else { return };
+        let open = Vec::from_iter(bus.table.migrating.keys().chain(bus.table.importing.keys()).copied());
+        let owner = |bus: &Cluster, slot| bus.table.owner(slot).map(|key| bus.members[key].id);
+        let forgotten = (0..self.shards.keys.len()).map(|key| self.first_slot(key)).find_map(|slot| {
+            let target = self.host_of(owner(bus, slot)?)?;
+            let is_given_back =
+                owner(self.bus(target)?, slot).is_none_or(|id| id == bus.id() && target != host);
+            is_given_back.then_some((slot, target))
+        });
+        for slot in open {
+            self.order(host, Command::SetSlot { slot, change: SlotChange::Stable });
+        }
+        if let Some((slot, target)) = forgotten {
+            let change = SlotChange::Node { owner: self.id(target), holds_keys: false };
+            self.order(target, Command::SetSlot { slot, change });
+            self.order(target, Command::BumpEpoch);
+        }
+    }
+}
+
+/// The course of one run.
+#[derive(Debug, Default)]
+struct Outcome {
+    broken: Option<String>,
+    replies: u64,
+    failovers: u64,
+    endings: u64,
+}
+
+fn run(seed: u64, of_bus: Option<Mistake>, mistake: Option<OfMember>, trace: bool) -> Outcome {
+    let mut plan = Plan { classic: 0, ..Plan::with_sets(seed) };
+    let sets = plan.sets.expect("the plan has sets");
+    plan.sets = Some(Sets {
+        settings: Settings::AUTO,
+        toggles: false,
+        recovers: true,
+        syncs_alone: true,
+        mistake,
+        ..sets
+    });
+    plan.masters = plan.masters.min(4);
+    let faults_ms = std::mem::take(&mut plan.faults_ms);
+    let (mut world, mut endings) = (World::new(seed, plan, of_bus), 0);
+    world.trace = trace;
+    world.recover();
+    world.suffer_faults(faults_ms);
+    if std::mem::take(&mut world.shards.acts).have_ended_set {
+        world.shards.promise.resume();
+        world.shards.chosen.clear();
+        endings += 1;
+    }
+    if endings > 0 || seed.is_multiple_of(4) {
+        world.check_service();
+        world.recover();
+    }
+    let (replies, failovers) = (world.shards.promise.replies, world.shards.failovers);
+    Outcome { broken: world.checks.broken, replies, failovers, endings }
+}
+
+#[test]
+fn faults_never_end_a_set_or_break_its_promise() {
+    let (seeds, mut total) = (Seeds::new("AUTOMATIC", 0..1000, 12), Outcome::default());
+    seeds.run(|seed| {
+        let outcome = run(seed, None, None, seeds.is_replay());
+        total.replies += outcome.replies;
+        total.failovers += outcome.failovers;
+        total.endings += outcome.endings;
+        outcome.broken
+    });
+    let runs = seeds.count();
+    println!("{runs} runs: {total:?}");
+    let is_busy = total.failovers > runs / 2 && total.replies > 50 * runs && total.endings > runs / 20;
+    assert!(seeds.is_replay() || is_busy, "{total:?}");
+}
+
+#[test]
+#[ignore = "searches many seeds: tests/run --full"]
+fn each_planted_mistake_is_found() {
+    // Each has a part of the text of the rule that it breaks, and the seed to try first.
+    for (of_bus, of_member, rule, first) in [
+        (Some(Mistake::EndsForAbsentReplica), None, "without cause", 0),
+        (Some(Mistake::EndsForAbsentVoters), None, "without cause", 0),
+        (Some(Mistake::RecoversWithoutMember), None, "recovers", 0),
+        (None, Some(OfMember::ForgetsAutomaticSet), "acknowledged write", 0),
+        (None, Some(OfMember::LeavesForAnyMaster), "acknowledged write", 0),
+    ] {
+        let finds =
+            |seed: &u64| run(*seed, of_bus, of_member, false).broken.is_some_and(|it| it.contains(rule));
+        let found = (first..first + 1000).find(finds);
+        println!("{of_bus:?} {of_member:?}: {found:?}");
+        assert!(found.is_some(), "not noticed: {of_bus:?} {of_member:?}");
+    }
+}

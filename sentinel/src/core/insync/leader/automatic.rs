@@ -1,0 +1,155 @@
+//! When an automatic set begins, and when it ends (rule 15).
+//!
+//! Nobody has asked for such a set, so its absence blocks nothing. The reasons for it are only shown.
+
+use std::collections::BTreeSet;
+
+use redoubt_insync::{Ending, FEWEST_VOTERS, Settings, State};
+
+use super::scene::Node;
+use super::stand::ORDER_MS;
+use super::{Leader, Plan, Purpose, Scene, Voter, Watched};
+use crate::core::insync::record::{Located, Stance};
+use crate::core::insync::{Record, Seat};
+use crate::core::mistakes::Mistake;
+use crate::core::model::Cause;
+use crate::core::timers::Ms;
+
+impl Leader {
+    /// Whether our record is that of an automatic set in force.
+    pub fn is_automatic(&self) -> bool {
+        self.in_force().is_some_and(|record| record.settings.is_automatic)
+    }
+
+    /// Keeps trying an operator's failover that the set could not take at once. If it `ends_set`, a usual failover follows.
+    pub fn pursue_order(&mut self, cause: Cause, ends_set: bool, now: Ms) {
+        (self.order, self.order_ends_set, self.due_change) = (Some((cause, now + ORDER_MS)), ends_set, None);
+    }
+
+    /// Takes the operator's failover for which the set has ended.
+    pub fn take_order_after_end(&mut self) -> Option<Cause> {
+        let is_due = self.order_ends_set && self.change.is_none();
+        self.order.take_if(|_| is_due).map(|(cause, _)| cause)
+    }
+
+    /// Whether a Sentinel that leaves is still needed for the end of the set.
+    pub fn has_set_to_end(&self, scene: &Scene<'_>) -> bool {
+        // The master that has not been told of the end would go on waiting for its replica.
+        let is_untold =
+            self.in_force().is_none() && scene.nodes(None).iter().any(|node| node.seen.serves_set());
+        self.change.is_some() || is_untold || matches!(self.purpose_due(scene), Ok(Some(Purpose::End(_))))
+    }
+
+    /// Plans the end of the set of `base`, if an operator's act calls for that.
+    pub(super) fn plan_end(&self, scene: &Scene<'_>, base: &Record, nodes: &[Node<'_>]) -> Option<Plan> {
+        let master = nodes.iter().find(|node| node.copy() == base.master.copy && node.seen.serves_set());
+        let at_address = scene.watched.iter().find(|node| base.master.is_at(&node.link.addr));
+        let has_member = nodes.iter().any(|node| base.has(node.copy()));
+        let has_taken_over = |node: &Node<'_>| {
+            node.seen.is_master && node.seen.status.state == State::Off && node.seen.status.epoch > base.epoch
+        };
+        let why = if !base.settings.is_automatic {
+            return None;
+        } else if self.order_ends_set && self.order.is_some() {
+            Ending::Failover
+        } else if scene.peers.iter().any(Voter::is_foreign) {
+            Ending::ForeignVoter
+        } else if master.is_some() && scene.has_said_farewell && !base.is_majority(&scene.seats_that_stay()) {
+            Ending::VotersLeft
+        } else if (master.is_some() && scene.has_only_barred_replicas())
+            || (!has_member && at_address.is_some_and(|node| scene.is_barred_master(node)))
+        {
+            Ending::ForeignNodes
+        } else if !has_member && nodes.iter().any(has_taken_over) {
+            Ending::Takeover
+        } else {
+            return None;
+        };
+        Some(Plan {
+            purpose: Purpose::End(why),
+            node: master.map_or(scene.named, |master| master.key),
+            copy: base.master.copy,
+            set: [base.master.copy].into_iter().collect(),
+            settings: Settings::default(),
+            yielder: None,
+            seats: None,
+        })
+    }
+}
+
+impl Voter<'_> {
+    /// Whether the Sentinel has answered like a program that keeps no automatic set.
+    fn is_foreign(&self) -> bool {
+        let Some(Err(text)) = self.report else { return false };
+        let text = text.to_ascii_lowercase();
+        self.is_in_reach() && (text.starts_with("err unknown") || text.starts_with("err syntax"))
+    }
+
+    fn stance(&self) -> Option<Stance> {
+        Some(self.report?.as_ref().ok()?.stance)
+    }
+}
+
+impl Scene<'_> {
+    /// The seats of the other Sentinels that will be there when those that leave are gone.
+    fn seats_that_stay(&self) -> BTreeSet<Seat> {
+        let staying =
+            self.peers.iter().filter(|peer| peer.is_in_reach() && peer.stance() != Some(Stance::Leaves));
+        staying.filter_map(|peer| Some(peer.report?.as_ref().ok()?.seat.clone())).collect()
+    }
+
+    /// Whether a node answers, and may not join by its program or its directives. One that is down may be of any kind.
+    fn is_barred(&self, node: &Watched<'_>) -> bool {
+        if !self.answers(node.link) {
+            return self.planted.is(Mistake::EndsForAbsentReplica);
+        }
+        node.link.seen.as_ref().map_or(node.link.is_foreign, |seen| !seen.status.may_join)
+    }
+
+    /// Whether a node is a master that takes no automatic set, and so would never ask for its end.
+    fn is_barred_master(&self, node: &Watched<'_>) -> bool {
+        self.is_barred(node)
+            && node.link.seen.as_ref().is_none_or(|seen| seen.is_master && !seen.status.is_automatic)
+    }
+
+    /// Whether the master has replicas, and none of them could ever take over under a set.
+    fn has_only_barred_replicas(&self) -> bool {
+        let mut replicas = self.watched.iter().filter(|node| node.key != self.named).peekable();
+        replicas.peek().is_some() && replicas.all(|node| self.is_barred(node))
+    }
+
+    /// Checks that the Sentinels may keep an automatic set.
+    pub(super) fn check_automatic_voters(&self) -> Result<(), String> {
+        let count = self.peers.len() + 1;
+        if count < FEWEST_VOTERS {
+            return Err(format!("a set needs {FEWEST_VOTERS} Sentinels, and {count} have met. Start more"));
+        }
+        if let Some(peer) = self.peers.iter().find(|peer| peer.is_foreign()) {
+            let name = peer.addr.name(self.announces_hostnames);
+            return Err(format!(
+                "the Sentinel {name} runs Redis, Valkey or an older Redoubt. Replace it by this release"
+            ));
+        }
+        self.check_everybody(&self.seats_in_reach())?;
+        if self.leaves || self.peers.iter().any(|peer| peer.stance() != Some(Stance::Stays)) {
+            return Err("a Sentinel is stopping, or has yet to see the master".into());
+        }
+        Ok(())
+    }
+
+    /// Checks that `master`, which would take an automatic set, can have one that is able to fail over.
+    pub fn check_automatic_start(&self, master: &Node<'_>) -> Result<(), String> {
+        let may_join = |node: &Node<'_>| {
+            let follows = node.seen.follows.as_ref().is_some_and(|(host, port)| master.addr.is(host, *port));
+            follows
+                && node.seen.is_linked
+                && node.seen.status.may_join
+                && !node.seen.may_differ
+                && node.is_healthy()
+        };
+        if !self.nodes(None).iter().any(may_join) {
+            return Err("no replica may join a set. That takes one of this release that has synchronised, is read-only, and has a replica-priority above 0".into());
+        }
+        self.check_automatic_voters()
+    }
+}
