@@ -63,18 +63,21 @@ async fn the_cut_over_of_a_stopped_application_needs_a_waiver_for_each_finding()
     };
     cut_over("")
         .await
-        .ends(1, &["MGET has run while nobody watched", "--waive MGET,MULTI,SINTER,user:shop."]);
+        .ends(1, &["MGET has run while nobody watched", "--waive MGET,MULTI,SINTER,unchecked-requests,user:shop."]);
     // A source that cannot be watched is no reason to let the applications through.
     send(&source, "ACL SETUSER default -monitor").await;
     cut_over(" --waive mget,multi")
         .await
-        .ends(1, &["were not watched", "--waive mget,multi,SINTER,user:shop."]);
+        .ends(1, &["were not watched", "--waive mget,multi,SINTER,unchecked-requests,user:shop."]);
     send(&source, "SET still moving").await;
     until_reply(target, "GET still", "moving").await;
     for node in target {
         send(node, "ACL SETUSER shop on >secret ~* +@all").await;
     }
-    cut_over(" --waive MGET,MULTI,SINTER").await.ends(0, &[SWITCH]);
+    send(&source, "ACL SETUSER default -acl|list").await;
+    let waiver = " --waive MGET,MULTI,SINTER,unchecked-requests";
+    cut_over(waiver).await.ends(1, &["refuses ACL LIST", "unchecked-requests,unchecked-users."]);
+    cut_over(&format!("{waiver},unchecked-users")).await.ends(0, &[SWITCH]);
 }
 
 #[tokio::test]

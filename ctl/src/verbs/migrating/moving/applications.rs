@@ -15,6 +15,9 @@ use crate::verbs::migrating::record::watch::Watch;
 
 /// The word of `--waive` for every finding.
 const ALL: &str = "all";
+/// The findings that say that a check could not be made.
+const UNCHECKED_USERS: &str = "unchecked-users";
+const UNCHECKED_REQUESTS: &str = "unchecked-requests";
 
 /// Warns of all that applications would meet on the target. Fails if this is a cut-over, and something is not waived.
 pub fn check(job: &Move<'_>, from: &Side, source: &[Shard], is_new: bool) -> Result {
@@ -49,7 +52,7 @@ fn missing_users(job: &Move<'_>, source: &Link, target: &Link) -> Result<Vec<Str
         (users(&source.try_call("ACL LIST")?), users(&target.try_call("ACL LIST")?))
     else {
         job.say("[WARNING] The source's users were not looked for on the target, since one side refuses ACL LIST.");
-        return Ok(Vec::new());
+        return Ok(vec![UNCHECKED_USERS.into()]);
     };
     let is_on = |rules: &str| rules.split(' ').any(|rule| rule == "on");
     let mut missing = Vec::new();
@@ -106,5 +109,9 @@ fn refused_by_cluster(job: &Move<'_>, from: &Side, target: &Link) -> Result<Vec<
         requests if findings.is_empty() => job.say(format_args!("A cluster serves the {requests} requests that were watched.")),
         _ => {}
     }
-    Ok(findings.into_iter().map(|finding| finding.name).collect())
+    let mut names = Vec::from_iter(findings.into_iter().map(|finding| finding.name));
+    if observed.recording.requests == 0 {
+        names.push(UNCHECKED_REQUESTS.into());
+    }
+    Ok(names)
 }

@@ -350,7 +350,10 @@ impl<'a> Passes<'a> {
         // A run that went on now would delete the keys that the applications have written since the cut-over.
         if !found.exists() && !is_new && !has_marks(&mut target)? {
             about::remove_positions(self.job, &mut target)?;
-            return Err(Error::refused("Another run has ended the move, or the target has lost its data."));
+            return Err(Error::refused(
+                "Another run has ended the move, as your --cut-over or --abandon does. Its terminal has the outcome. If you have \
+                 run neither, somebody has emptied the target.",
+            ));
         }
         if is_new {
             // The plan may have waited long for its answer, even while another run has made the whole move.
