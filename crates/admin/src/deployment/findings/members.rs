@@ -96,13 +96,12 @@ fn judge_versions(deployment: &Deployment, found: &mut Found) {
     if versions.len() > 1 || count_builds(false) > 1 || count_builds(true) > 1 {
         let builds: BTreeSet<String> = answering().map(Member::build).collect();
         let text = format!("The members run different versions: {}.", joined(&builds, ", "));
-        found.add(
-            Risk,
-            "versions-differ",
-            answering(),
-            text,
-            "Finish the upgrade, with `redoubtctl restart`.",
-        );
+        // No restart turns another server into one of ours.
+        let fix = match answering().all(Member::is_redoubt) {
+            true => "Finish the upgrade, with `redoubtctl restart`.",
+            false => "Finish the migration: replace the servers that are not Redoubt's (docs/migrating.md).",
+        };
+        found.add(Risk, "versions-differ", answering(), text, fix);
     }
 }
 
