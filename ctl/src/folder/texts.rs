@@ -266,6 +266,11 @@ impl Writer<'_> {
                 ),
                 ["target-sync-replicas 1"],
             );
+        } else {
+            text.add(
+                "Replies wait for no replica, so a failover may lose the latest writes (docs/in-sync.md).",
+                ["target-sync-replicas 0"],
+            );
         }
         if blueprint.has_sites() {
             text.add(
