@@ -61,9 +61,10 @@ async fn the_cut_over_of_a_stopped_application_needs_a_waiver_for_each_finding()
     let cut_over = async |more: &str| {
         run(&mut unwaived(&source, &target[0], &format!("--cut-over --watch 50ms{more}"))).await
     };
-    cut_over("")
-        .await
-        .ends(1, &["MGET has run while nobody watched", "--waive MGET,MULTI,SINTER,unchecked-requests,user:shop."]);
+    cut_over("").await.ends(
+        1,
+        &["MGET has run while nobody watched", "--waive MGET,MULTI,SINTER,unchecked-requests,user:shop."],
+    );
     // A source that cannot be watched is no reason to let the applications through.
     send(&source, "ACL SETUSER default -monitor").await;
     cut_over(" --waive mget,multi")

@@ -20,21 +20,36 @@ const queue = new Queue('k', options()).on('error', console.log);
 count((n) => queue.add('job', n), 'sent');",
 );
 
-/// The worker hands an unacknowledged message out again after seconds, not after an hour.
-const CELERY: Application = (
-    "jobs_celery.py",
-    "import celery, itertools, os, threading, time
+/// A script of Celery with the task `echo` and the function `produce`, which sends it again and again. `$rest` follows.
+macro_rules! with_celery {
+    ($pause_secs:literal, $rest:literal) => {
+        concat!(
+            "import celery, itertools, os, threading, time
 app = celery.Celery(config_source='celery_config')
-app.conf.broker_transport_options['visibility_timeout'] = 2
 @app.task(name='echo', ignore_result=True)
 def echo(n): os.write(1, b'ok %d\\n' % n)
 def produce():
     for n in itertools.count(1):
         try: echo.delay(n); os.write(1, b'sent %d\\n' % n)
         except Exception as error: os.write(1, b'%a\\n' % error)
-        time.sleep(0.2)
+        time.sleep(",
+            $pause_secs,
+            ")\n",
+            $rest
+        )
+    };
+}
+pub(super) use with_celery;
+
+/// The worker hands an unacknowledged message out again after seconds, not after an hour.
+const CELERY: Application = (
+    "jobs_celery.py",
+    with_celery!(
+        0.2,
+        "app.conf.broker_transport_options['visibility_timeout'] = 2
 threading.Thread(target=produce, daemon=True).start()
-app.worker_main('worker --pool solo --without-mingle --without-gossip'.split())",
+app.worker_main('worker --pool solo --without-mingle --without-gossip'.split())"
+    ),
 );
 
 /// The loop around the worker stands for the supervisor that RQ needs.

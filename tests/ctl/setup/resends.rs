@@ -43,17 +43,8 @@ const GO_AND_JAVA: &[Application] = &[
 /// Its visibility timeout is short, so that a task whose worker was sent away soon runs elsewhere.
 const CELERY: Application = (
     "jobs_celery.py",
-    "import celery, itertools, os, threading, time
-app = celery.Celery(config_source='celery_config')
-app.conf.broker_transport_options.update(visibility_timeout=2, unacked_restore_interval=1, unacked_restore_throttle=1)
+    super::queues::with_celery!(0.05, "app.conf.broker_transport_options.update(visibility_timeout=2, unacked_restore_interval=1, unacked_restore_throttle=1)
 app.conf.task_acks_late = True
-@app.task(name='echo', ignore_result=True)
-def echo(n): os.write(1, b'ok %d\\n' % n)
-def produce():
-    for n in itertools.count(1):
-        try: echo.delay(n); os.write(1, b'sent %d\\n' % n)
-        except Exception as error: os.write(1, b'%a\\n' % error)
-        time.sleep(0.05)
 # Every tenth task meets what a change of the master does: its worker cannot note it, or its sender gets no reply.
 from kombu.transport import redis as transport
 def fails_at_times(step, is_done_first):
@@ -69,7 +60,7 @@ channel._put = fails_at_times(channel._put, True)
 app.conf.task_routes = {'unread': {'queue': 'unread'}}
 for n in range(30): app.send_task('unread', ignore_result=True)
 threading.Thread(target=produce, daemon=True).start()
-app.worker_main('worker -Q celery --pool solo --without-mingle --without-gossip'.split())",
+app.worker_main('worker -Q celery --pool solo --without-mingle --without-gossip'.split())"),
 );
 
 /// Requires that no number is stored twice, that each acknowledged one is stored, and that the transactions add up.

@@ -211,7 +211,7 @@ impl Map<'_> {
         }
     }
 
-    /// Who takes over if a master's host fails. Only an in-sync set tells that beforehand.
+    /// The sentence that names the successor if a master's host fails. Only an in-sync set tells that beforehand.
     fn takeover(&self, master: &Node) -> Html {
         let deployment = self.deployment;
         let can_succeed = |node: &&Node| {

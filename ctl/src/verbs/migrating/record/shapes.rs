@@ -88,7 +88,7 @@ fn shape(name: &[u8], content: Content) -> Shape {
     Shape { slot: key_slot(name), key_bytes: name.len().min(MOST_NAME_BYTES as usize) as u32, content }
 }
 
-/// What these keys hold. A key that changes its type or its master meanwhile counts as missing.
+/// The content of each of these keys. A key that changes its type or its master meanwhile counts as missing.
 fn contents(link: &Link, names: &[&[u8]]) -> Result<Vec<Content>> {
     let mut batch = Batch::default();
     for name in names {

@@ -201,7 +201,7 @@ impl<'a> Watch<'a> {
 }
 
 impl Watched {
-    /// What the applications did during the watch.
+    /// The requests that the applications have sent during the watch.
     pub fn of_this_time(self) -> Observed {
         let is_whole = self.tally.gaps + self.tally.unread == 0;
         let unwatched = if is_whole { BTreeMap::new() } else { self.calls_meanwhile.clone() };
