@@ -11,6 +11,7 @@ use redoubt_admin::deployment::findings::{Aim, Finding};
 use redoubt_admin::deployment::lease::{self, Lease};
 use redoubt_admin::deployment::survey::{Entry, survey};
 use redoubt_admin::deployment::{Deployment, Member};
+use redoubt_admin::groups::{self, Group};
 use redoubt_admin::options::{Options, Target};
 use redoubt_admin::terminal::printable;
 use redoubt_admin::transfer::joined_thread;
@@ -33,6 +34,12 @@ pub struct Ctl {
     pub lease: Option<Lease>,
     /// The operator has agreed to a plan of `deploy`, whose steps are other verbs.
     pub is_step: bool,
+    /// The groups of the hosts, if there is a further one.
+    pub groups: Vec<Group>,
+    /// The one among them that the verb works on now.
+    pub group: Option<String>,
+    /// The verb works on one group after the other, and leaves none out.
+    pub covers_all: bool,
 }
 
 impl Deref for Ctl {
@@ -46,11 +53,96 @@ impl Deref for Ctl {
 impl Ctl {
     pub fn new(options: Options) -> Ctl {
         let (admin, entry) = (Admin::new(&options), RefCell::default());
-        Ctl { admin, options, entry, file: None, has_address: false, lease: None, is_step: false }
+        let (groups, group) = (Vec::new(), None);
+        Ctl {
+            admin,
+            options,
+            entry,
+            file: None,
+            has_address: false,
+            lease: None,
+            is_step: false,
+            groups,
+            group,
+            covers_all: false,
+        }
+    }
+
+    /// Finds the groups, and chooses the one that the command line names, or the only one.
+    pub fn find_groups(&mut self) -> Result {
+        let Options { config, group, master_name, .. } = self.options.clone();
+        self.groups = groups::around(config.as_deref())?;
+        if self.groups.is_empty() {
+            return groups::demand_only(config.as_deref(), group.as_deref());
+        }
+        let name =
+            group.as_deref().or(master_name.as_deref()).or(config.as_deref().and_then(groups::owner_of));
+        if name.is_some() || self.groups.len() == 1 {
+            self.choose(&groups::choose(&self.groups, name, "")?.clone());
+        }
+        Ok(())
+    }
+
+    /// From the next [`Ctl::at`] on, the verb works on this group.
+    pub fn choose(&mut self, group: &Group) {
+        (self.options.config, self.group) = (Some(group.file.clone()), Some(group.name.clone()));
+        self.lease = None;
+    }
+
+    /// Whether there are several groups, and none is chosen.
+    pub fn lacks_group(&self) -> bool {
+        self.groups.len() > 1 && self.group.is_none()
+    }
+
+    /// Fails in that case.
+    pub fn demand_group(&self) -> Result {
+        let how = "with --group. For a deployment on other hosts, pass --config /dev/null";
+        if self.lacks_group() { groups::choose(&self.groups, None, how).map(drop) } else { Ok(()) }
+    }
+
+    /// A further run with the same options and group, which has no login yet.
+    pub fn twin(&self) -> Ctl {
+        let options = Options { no_auth_warning: true, ..self.options.clone() };
+        Ctl { groups: self.groups.clone(), group: self.group.clone(), ..Ctl::new(options) }
+    }
+
+    /// A run of its own that has entered one of the groups, for a verb that shows them side by side.
+    pub fn beside(&self, group: &Group) -> Result<Ctl> {
+        let mut other = Ctl { covers_all: true, ..self.twin() };
+        other.choose(group);
+        other.at(&Target::default())?;
+        Ok(other)
+    }
+
+    /// The name of the group, if there are others.
+    pub fn group_among_several(&self) -> Option<&str> {
+        self.group.as_deref().filter(|_| self.groups.len() > 1)
+    }
+
+    /// Whether the Sentinels watch a master that belongs to none of the groups.
+    pub fn has_unknown_masters(&self, deployment: &Deployment) -> bool {
+        let known = self.groups.iter().filter(|group| !group.is_cluster).count().max(1);
+        deployment
+            .sentinel_members()
+            .any(|it| it.info.sentinel_masters.is_some_and(|count| count > known as u64))
+    }
+
+    /// A note on the masters and groups about which this run says nothing.
+    pub fn left_out(&self, deployment: &Deployment) -> Option<String> {
+        if self.has_unknown_masters(deployment) {
+            let count = deployment.sentinel_members().filter_map(|it| it.info.sentinel_masters).max()?;
+            let name = printable(&deployment.name);
+            return Some(format!(
+                "*** The Sentinels watch {count} masters, and only {name} was checked: see --master-name."
+            ));
+        }
+        let name = printable(self.group_among_several().filter(|_| !self.covers_all)?);
+        Some(format!("*** Only the group {name} was checked. Without --group and ADDRESS, all are."))
     }
 
     /// Settles the addresses, logins and certificates with which the verb reaches `target`.
     pub fn at(&mut self, target: &Target) -> Result<&mut Ctl> {
+        self.demand_group()?;
         let access = Access::from_options(&self.options, target.address()?)?;
         self.has_address = target.typed().is_some();
         self.file.clone_from(&access.file);
@@ -150,6 +242,7 @@ impl Ctl {
         let file = self.options.config.as_ref().filter(|file| Some(*file) != usual_file.as_ref());
         let options = [
             file.map(|file| format!("--config={}", file.display())),
+            self.group_among_several().map(|name| format!("--group={name}")),
             self.options.master_name.as_ref().map(|name| format!("--master-name={name}")),
             (self.has_address && self.tls.is_some()).then(|| "--tls".into()),
         ];

@@ -47,12 +47,16 @@ pub fn ask(connection: &mut Connection, words: &[&str]) -> Result<Value, Box<dyn
     }
 }
 
-/// Logs in with the files in `folder`.
+/// Logs in with the files in `folder`. Without an authority there, this is a client of Redis, with only a password.
 pub fn connect(folder: &Path, address: SocketAddr, timeout: Duration) -> Result<Connection, Box<dyn Error>> {
+    let password = std::fs::read_to_string(folder.join("password"))?;
+    if !folder.join("ca.crt").exists() {
+        let mut connection = Connection::open([address], timeout, Default::default(), None)?;
+        return ask(&mut connection, &["AUTH", password.trim()]).map(|_| connection);
+    }
     let settings = Settings { ca_cert_file: Some(folder.join("ca.crt")), ..Settings::default() };
     let tls = Certificates::load(&settings, Purpose::Client).map_err(|why| why.to_string())?;
     let mut connection = Connection::open([address], timeout, Default::default(), Some(&tls))?;
-    let password = std::fs::read_to_string(folder.join("password"))?;
     ask(&mut connection, &["AUTH", "application", password.trim()]).map(|_| connection)
 }
 
@@ -89,8 +93,13 @@ impl Writer {
 impl Load {
     /// Starts the writers. `before` has the numbers that earlier ones have written.
     pub fn start(site: &Site, addresses: &[&str], before: [usize; 3]) -> Load {
+        Load::start_with(site, "redoubt-hosts/application", addresses, before)
+    }
+
+    /// Like [`Load::start`], with the login in this folder of the operator's.
+    pub fn start_with(site: &Site, folder: &str, addresses: &[&str], before: [usize; 3]) -> Load {
         let start = |(key, acknowledged)| {
-            let folder = site.machines.last().unwrap().path("/tmp/redoubt-hosts/application");
+            let folder = site.machines.last().unwrap().path(&format!("/tmp/{folder}"));
             let addresses = addresses.iter().map(|address| address.parse().unwrap()).collect();
             let mut writer = Writer { key, folder, addresses, connection: None, acknowledged };
             let (stop, stopped) = mpsc::channel();

@@ -16,11 +16,13 @@ macro_rules! booted {
     };
 }
 
+mod adoption;
 mod agent;
 mod archive;
 mod company;
 mod containers;
 mod deploy;
+mod groups;
 #[path = "../interpreters/mod.rs"]
 mod interpreters;
 mod joining;

@@ -43,7 +43,7 @@ const CHANGING: [(&str, &str); 23] = [
 ];
 /// The verbs that only read, that send the operator's own command, or that have to work while another is stuck.
 /// `deploy` takes turns too, but needs hosts, so `tests/booted/` shows that. The hooks of `kubernetes` do so in pods.
-const FREE: &str = "init,cert,rebuild,deploy,status,history,report,can-stop,backup,verify,record,console,recover,help,cluster,cluster check,cluster info,\
+const FREE: &str = "init,adopt,cert,rebuild,deploy,status,history,report,can-stop,backup,verify,record,console,recover,help,cluster,cluster check,cluster info,\
                     cluster call,cluster backup,cluster help,kubernetes,archive";
 
 /// Puts a node, a backup and one of its files into a command line.

@@ -13,7 +13,7 @@ use redoubt_wire::directives::{self, Directive};
 
 use crate::options::Options;
 
-const SYSTEM_FILE: &str = "/etc/redoubt/redoubtctl.conf";
+pub(crate) const SYSTEM_FILE: &str = "/etc/redoubt/redoubtctl.conf";
 /// The limit for a password, and for a file that holds one.
 pub const LONGEST_SECRET_BYTES: u64 = 4096;
 const DEFAULT_PORT: u16 = 6379;
@@ -78,16 +78,7 @@ impl Access {
 
     /// Reads the file that the operator names, or else the first of the default files that is not empty.
     pub fn load(named: Option<&Path>) -> Result<Access> {
-        let home = std::env::var_os("HOME").map(|home| Path::new(&home).join(".config"));
-        let folder = std::env::var_os("XDG_CONFIG_HOME").map(PathBuf::from).or(home);
-        let defaults =
-            folder.map(|folder| folder.join("redoubtctl.conf")).into_iter().chain([SYSTEM_FILE.into()]);
-        // The installation leaves an empty file, which most users may not read.
-        let mut existing = defaults.filter(|file| file.metadata().is_ok_and(|it| it.len() > 0));
-        let Some(file) = named.map(Path::to_owned).or_else(|| existing.next()) else {
-            return Ok(Access::default());
-        };
-        let file = if file.is_dir() { file_in(&file)? } else { file };
+        let Some(file) = find(named)? else { return Ok(Access::default()) };
         let mut access = Access::default();
         for directive in directives::load(&file).map_err(|error| error.to_string())? {
             // The error does not quote the line, which may hold a password.
@@ -184,12 +175,26 @@ impl Access {
     }
 }
 
+/// The file that [`Access::load`] reads.
+pub(crate) fn find(named: Option<&Path>) -> Result<Option<PathBuf>> {
+    if let Some(path) = named {
+        return if path.is_dir() { file_in(path).map(Some) } else { Ok(Some(path.into())) };
+    }
+    let home = std::env::var_os("HOME").map(|home| Path::new(&home).join(".config"));
+    let folder = std::env::var_os("XDG_CONFIG_HOME").map(PathBuf::from).or(home);
+    let mut defaults =
+        folder.map(|folder| folder.join("redoubtctl.conf")).into_iter().chain([SYSTEM_FILE.into()]);
+    // The installation leaves an empty file, which most users may not read.
+    Ok(defaults.find(|file| file.metadata().is_ok_and(|it| it.len() > 0)))
+}
+
 /// The file of the first host in a folder of `init`. Hosts come and go, while the folder's name stays.
 fn file_in(folder: &Path) -> Result<PathBuf> {
     let first_host = || {
         let bytes = redoubt_wire::input::read(&folder.join("deployment.json")).ok()?;
         let blueprint: serde_json::Value =
             serde_json::from_slice(&redoubt_wire::input::decoded(&bytes)).ok()?;
+        let blueprint = blueprint.pointer("/groups/0/blueprint").unwrap_or(&blueprint);
         Some(folder.join(blueprint["hosts"][0]["name"].as_str()?).join("redoubtctl.conf"))
     };
     first_host().ok_or_else(|| {

@@ -79,6 +79,14 @@ impl Error {
         Error::new(telling.map_or(Kind::Other, |it| it.kind.clone()), crate::terminal::joined(&errors, "\n"))
     }
 
+    /// The outcome of a verb whose parts have had these errors. The answer is no only if each part has given that answer.
+    pub fn of_parts(errors: Vec<Error>) -> Result {
+        match errors.iter().find(|why| why.kind != Kind::No).or(errors.first()) {
+            Some(gravest) => Err(Error::new(gravest.kind.clone(), crate::terminal::joined(&errors, "\n"))),
+            None => Ok(()),
+        }
+    }
+
     /// The error's kind.
     pub fn kind(&self) -> &Kind {
         &self.kind

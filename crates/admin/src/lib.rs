@@ -7,6 +7,7 @@
 pub mod access;
 pub mod deployment;
 mod error;
+pub mod groups;
 pub mod interrupt;
 pub mod link;
 pub mod options;

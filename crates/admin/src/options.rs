@@ -47,6 +47,9 @@ pub struct Options {
     /// or /etc/redoubt/redoubtctl.conf]
     #[arg(long, global = true, value_name = "FILE", env = "REDOUBTCTL_CONFIG")]
     pub config: Option<PathBuf>,
+    /// The group, if the hosts have several. Without it, a command about hosts covers all
+    #[arg(long, global = true, value_name = "NAME")]
+    pub group: Option<String>,
     /// The master's name, if the Sentinels watch several
     #[arg(long, global = true, value_name = "NAME")]
     pub master_name: Option<String>,

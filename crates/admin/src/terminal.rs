@@ -153,6 +153,15 @@ impl Terminal {
         self.result.borrow_mut().insert(name.to_owned(), serde_json::to_value(value).unwrap_or_default());
     }
 
+    /// Moves the fields that were recorded since the last call to `groups.NAME`, with the outcome of that group's part.
+    pub fn record_group(&self, name: &str, outcome: &Result) {
+        let mut result = self.result.borrow_mut();
+        let mut groups = result.remove("groups").unwrap_or_default();
+        groups[name] = Value::Object(std::mem::take(&mut result));
+        groups[name]["ok"] = outcome.is_ok().into();
+        result.insert("groups".into(), groups);
+    }
+
     /// Prints the error on standard error, and the JSON object of `--json`, if any. Returns the exit code.
     pub fn finish(self, result: Result) -> ExitCode {
         self.finish_on(true, result)

@@ -37,6 +37,8 @@ impl Cli {
 pub enum Verb {
     /// Write the files of each host of a new deployment, or of a further host
     Init(Box<super::init::Arguments>),
+    /// Write that folder for servers that run today: Redis, Valkey, or Redoubt with files by hand
+    Adopt(super::deploy::adoption::Arguments),
     /// Make the hosts match the folder of `init`, over ssh: install, copy, start, reload, restart, add and remove
     Deploy(super::deploy::Arguments),
     /// Renew the certificates in that folder

@@ -28,7 +28,7 @@ const GROUPS: [(&str, &str); 12] = [
     ("Troubleshooting", "recover report"),
     ("Backups", "archive backup restore"),
     ("Choosing a mode", "record"),
-    ("Migrating", "move verify"),
+    ("Migrating", "adopt move verify"),
     ("Cluster", "cluster"),
     ("Kubernetes", "kubernetes"),
 ];
@@ -37,7 +37,7 @@ const GROUPS: [(&str, &str); 12] = [
 const USUAL_OPTIONS: [&str; 4] = ["config", "yes", "dry_run", "json"];
 /// The options of `init` that `-h` shows.
 const USUAL_CHOICES: &str =
-    "hosts witnesses join replaces change mode out shards replicas memory archive cache vip";
+    "hosts witnesses join replaces change add_to mode out shards replicas memory archive cache vip";
 
 /// The examples, without the program's name. Each begins with its verb, and with its subcommand if the verb has any.
 const EXAMPLES: &str = "\
@@ -47,9 +47,12 @@ init --mode sentinel db1=north db2=south db3=west
 init --mode cluster --shards 6 --replicas 1 --memory 64gb db1 db2 db3
 init --change redoubt-hosts --vip 10.0.0.101/24
 init --join redoubt-hosts --replaces 10.0.0.2 10.0.0.4
+init --add-to redoubt-hosts --group cache --mode sentinel --cache --memory 2gb
 deploy --packages target/debian
 deploy --dry-run
 deploy --ssh 'ssh -l admin' --remove 10.0.0.2
+deploy --remove-group cache
+adopt 10.0.0.1 10.0.0.2 10.0.0.3
 rebuild 10.0.0.1 10.0.0.2 10.0.0.3
 add 10.0.0.4
 remove 10.0.0.2

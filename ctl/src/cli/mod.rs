@@ -1,6 +1,7 @@
 //! The command line: parses it, and calls the verb.
 
 pub mod args;
+mod groups;
 mod help;
 mod pages;
 
@@ -8,7 +9,10 @@ use std::ffi::OsString;
 use std::process::ExitCode;
 
 use args::{Cli, Verb};
-use redoubt_admin::{Result, options};
+use groups::OnFailure::{GoOn, Stop};
+use groups::{each, side_by_side};
+use redoubt_admin::terminal::printable;
+use redoubt_admin::{Error, Kind, Result, options};
 
 use crate::ctl::Ctl;
 use crate::verbs::backups::{archive, backup, restore};
@@ -48,21 +52,65 @@ pub fn run() -> ExitCode {
 }
 
 fn carry_out(ctl: &mut Ctl, verb: Verb) -> Result {
+    match &verb {
+        Verb::Init(_) => {}
+        Verb::Adopt(_) | Verb::Deploy(_) | Verb::Cert(_) | Verb::Rebuild(_) | Verb::Kubernetes(_) => {
+            if ctl.options.group.is_some() {
+                return Err(Error::new(Kind::Usage, "This command concerns all groups. Leave --group out."));
+            }
+        }
+        _ => ctl.find_groups()?,
+    }
     match verb {
         Verb::Init(args) => Ok(init::run(ctl, &args)?),
+        Verb::Adopt(args) => deploy::adoption::run(ctl, &args),
         Verb::Deploy(args) => deploy::run(ctl, &args),
         Verb::Cert(args) => cert::run(ctl, &args),
         Verb::Rebuild(args) => deploy::rebuild::run(ctl, &args),
-        Verb::Add(args) => add::run(ctl.at(&args.target)?.alone("add")?, &args.host, args.shard, &[]),
-        Verb::Remove(args) => remove::run(ctl.at(&args.target)?.alone("remove")?, &args.host),
-        Verb::Status(args) => status::run(ctl.at(&args.target)?, &args),
-        Verb::Recover(target) => recover::run(ctl.at(&target)?),
-        Verb::History(args) => history::run(ctl.at(&args.target)?, &args),
-        Verb::Report(args) => deploy::report::run(ctl.at(&args.target)?, &args),
-        Verb::Console(args) => console::run(ctl.at(&args.target)?, &args),
-        Verb::CanStop(args) => can_stop::run(ctl.at(&args.target)?, &args),
+        Verb::Add(args) => {
+            // One program can join only one group.
+            if add::has_port(&args.host) || args.shard {
+                ctl.demand_group()?;
+            }
+            each(ctl, &args.target, None, Stop, |ctl| {
+                add::run(ctl.at(&args.target)?.alone("add")?, &args.host, args.shard, &[])
+            })
+        }
+        Verb::Remove(args) => each(ctl, &args.target, Some(&args.host), Stop, |ctl| {
+            remove::run(ctl.at(&args.target)?.alone("remove")?, &args.host)
+        }),
+        Verb::Status(args) if args.watch => status::watch(&side_by_side(ctl, &args.target)?),
+        Verb::Status(args) => {
+            each(ctl, &args.target, None, GoOn, |ctl| status::run(ctl.at(&args.target)?, &args))
+        }
+        Verb::Recover(target) => {
+            let outcome = recover::run(ctl.at(&target)?);
+            if ctl.group_among_several().is_some() {
+                ctl.out.say("*** The other groups may need this too. `redoubtctl status` shows all.");
+            }
+            outcome
+        }
+        Verb::History(args) => {
+            each(ctl, &args.target, None, GoOn, |ctl| history::run(ctl.at(&args.target)?, &args))
+        }
+        Verb::Report(args) => {
+            let groups = side_by_side(ctl, &args.target)?;
+            deploy::report::run(ctl, &groups, &args)
+        }
+        Verb::Console(args) => console::run(side_by_side(ctl, &args.target)?, &args),
+        Verb::CanStop(args) => {
+            each(ctl, &args.target, Some(&args.host), GoOn, |ctl| {
+                can_stop::run(ctl.at(&args.target)?, &args)
+            })?;
+            if ctl.covers_all {
+                ctl.out.say(printable(&format!("[OK] {} may stop.", args.host)));
+            }
+            Ok(())
+        }
         Verb::Archive(args) => archive::run(ctl, &args),
-        Verb::Backup(args) => backup::run(ctl.at_all_databases(&args.target)?, &args),
+        Verb::Backup(args) => {
+            each(ctl, &args.target, None, GoOn, |ctl| backup::run(ctl.at_all_databases(&args.target)?, &args))
+        }
         Verb::Restore(args) => restore::run(ctl.at_all_databases(&args.target)?.alone("restore")?, &args),
         Verb::Verify(args) => verify::run(ctl, &args),
         Verb::Move(args) => moving::run(ctl, &args),
@@ -70,15 +118,41 @@ fn carry_out(ctl: &mut Ctl, verb: Verb) -> Result {
         Verb::Config(args) => config::run(ctl.at(&args.target)?.alone_if(args.changes(), "config")?, &args),
         Verb::User(args) => user::run(ctl.at(&args.target)?.alone_if(args.changes(), "user")?, &args),
         Verb::Password(args) => {
-            password::run(ctl.at(&args.target)?.alone("password")?, &args, deploy::folder)
+            if !args.renews() {
+                ctl.demand_group()?;
+            }
+            each(ctl, &args.target, None, Stop, |ctl| {
+                password::run(ctl.at(&args.target)?.alone("password")?, &args, deploy::folder)
+            })
         }
         Verb::Switchover(args) => switchover::run(ctl.at(&args.target)?, &args),
-        Verb::SwitchSite(args) => switch_site::run(ctl.at(&args.target)?.alone("switch-site")?, &args),
-        Verb::Pause(args) => pause::pause(ctl.at(&args.target)?.alone("pause")?, &args),
-        Verb::Resume(target) => pause::resume(ctl.at(&target)?.alone("resume")?),
-        Verb::Drain(args) => drain::drain(ctl.at(&args.target)?.alone("drain")?, &args.host),
-        Verb::Undrain(args) => drain::undrain(ctl.at(&args.target)?.alone("undrain")?, &args.host),
-        Verb::Restart(args) => restart::run(ctl.at(&args.target)?.alone("restart")?, &args),
+        Verb::SwitchSite(args) => each(ctl, &args.target, None, Stop, |ctl| {
+            switch_site::run(ctl.at(&args.target)?.alone("switch-site")?, &args)
+        }),
+        Verb::Pause(args) => each(ctl, &args.target, None, GoOn, |ctl| {
+            pause::pause(ctl.at(&args.target)?.alone("pause")?, &args)
+        }),
+        Verb::Resume(target) => {
+            each(ctl, &target, None, GoOn, |ctl| pause::resume(ctl.at(&target)?.alone("resume")?))
+        }
+        Verb::Drain(args) => {
+            each(ctl, &args.target, Some(&args.host), GoOn, |ctl| {
+                drain::drain(ctl.at(&args.target)?.alone("drain")?, &args.host)
+            })?;
+            if ctl.covers_all && !ctl.dry_run {
+                ctl.out.say(drain::success(&args.host));
+            }
+            Ok(())
+        }
+        Verb::Undrain(args) => each(ctl, &args.target, Some(&args.host), GoOn, |ctl| {
+            drain::undrain(ctl.at(&args.target)?.alone("undrain")?, &args.host)
+        }),
+        Verb::Restart(args) => {
+            let mut since = args.since;
+            each(ctl, &args.target, None, Stop, |ctl| {
+                restart::run(ctl.at(&args.target)?.alone("restart")?, &args, &mut since)
+            })
+        }
         Verb::Kubernetes(verb) => kubernetes::run(&ctl.options, &verb),
         Verb::Cluster(_) => unreachable!("the verbs of a cluster print their errors as redis-cli does"),
     }

@@ -20,6 +20,9 @@ use crate::verbs::monitoring::history::History;
 /// A survey is out of date when the next one is this late.
 const GRACE: Duration = Duration::from_secs(4);
 
+/// The board of each group, with the group's name.
+pub type Boards = Vec<(String, Arc<parking_lot::Mutex<Board>>)>;
+
 pub struct Board {
     /// The last survey that reached a member.
     pub picture: Arc<Picture>,
@@ -46,6 +49,8 @@ pub struct Picture {
     pub findings: Vec<Finding>,
     /// The hosts, in the order of their addresses.
     pub hosts: Vec<Host>,
+    /// A note on the masters or groups that the console does not show.
+    pub left_out: Option<String>,
     taken_at: Instant,
     /// The time for which a survey waits for a silent member.
     silence: Duration,
@@ -59,6 +64,8 @@ pub struct Host {
     pub loss: Loss,
     /// The reason why the host must not be stopped now, if there is one.
     pub obstacle: Option<String>,
+    /// That reason in the first of the other groups that has one.
+    pub obstacle_elsewhere: Option<String>,
 }
 
 impl Board {
@@ -117,11 +124,21 @@ impl Picture {
                 .all(|it| !it.answers() && !it.refuses_login()),
             loss: judge.losses.of_host(name),
             obstacle: judge.verdict(&deployment.named(name).unwrap_or_default()),
+            obstacle_elsewhere: None,
         };
         let mut hosts: Vec<Host> = deployment.hosts().into_iter().map(host).collect();
         hosts.sort_by_key(|host| host.name.parse::<IpAddr>().ok());
         deployment.inspection = inspection;
-        Picture { findings: deployment.findings(), deployment, hosts, taken_at, silence }
+        Picture { findings: deployment.findings(), deployment, hosts, left_out: None, taken_at, silence }
+    }
+
+    /// Takes over the reasons for which another group cannot do without a host.
+    pub fn heed(&mut self, name: &str, other: &Board) {
+        for host in self.hosts.iter_mut().filter(|host| host.obstacle_elsewhere.is_none()) {
+            let Some(there) = other.picture.hosts.iter().find(|it| it.name == host.name) else { continue };
+            let why = other.failure.as_ref().map(Error::to_string).or(there.obstacle.clone());
+            host.obstacle_elsewhere = why.map(|why| format!("In the group {name}: {why}"));
+        }
     }
 
     /// The time between two surveys: a second, or as long as it takes to ask only 100 members a second.

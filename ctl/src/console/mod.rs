@@ -23,6 +23,7 @@ use board::Board;
 use hyper::http::uri::Authority;
 use parking_lot::Mutex;
 use redoubt_admin::options::Target;
+use redoubt_admin::terminal::printable;
 use redoubt_admin::{Result, error};
 use redoubt_net::http::listener::{Listener, MOST_CONNECTIONS};
 use redoubt_net::listen::{ListenError, Takes};
@@ -52,12 +53,24 @@ pub struct Arguments {
     behind_proxy: bool,
 }
 
-pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
+/// Shows the groups that these runs have entered, each on pages of its own.
+pub fn run(groups: Vec<Ctl>, args: &Arguments) -> Result {
     args.check()?;
+    let ctl = &groups[0];
     let certificates = args.certificates()?;
-    let board = Arc::new(Mutex::new(Board::new(watch::first_picture(ctl)?)));
+    let mut boards = Vec::new();
+    for ctl in &groups {
+        let name = ctl.group.clone().unwrap_or_default();
+        let picture = watch::first_picture(ctl).map_err(|why| match ctl.covers_all {
+            true => {
+                why.advise(printable(&format!("That is the group {name}. --group shows another by itself.")))
+            }
+            false => why,
+        })?;
+        boards.push((name, Arc::new(Mutex::new(Board::new(picture)))));
+    }
     let token = format!("{:032x}", rand::random::<u128>());
-    let site = Arc::new(Site::new(args, &token, board.clone()));
+    let site = Arc::new(Site::new(args, &token, boards.clone()));
     let mut listener = Listener::start(certificates, move |head, _| std::future::ready(site.respond(&head)))
         .map_err(watch::no_thread)?;
     let url = format!("{}/{token}/", args.origin(args.bind(&mut listener)?));
@@ -67,7 +80,7 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
         writeln!(std::io::stdout(), "{}", serde_json::json!({"ok": true, "url": url}))
             .map_err(|why| error!("Cannot write to standard output: {why}"))?;
     }
-    watch::forever(ctl, &board)
+    watch::all_forever(groups, boards)
 }
 
 impl Arguments {

@@ -5,7 +5,6 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::sync::Arc;
 
 use hyper::body::Bytes;
 use hyper::header::{ALLOW, HOST, HeaderValue, LOCATION};
@@ -13,12 +12,13 @@ use hyper::http::request::Parts;
 use hyper::http::uri::Authority;
 use hyper::{Method, StatusCode};
 use parking_lot::Mutex;
+use percent_encoding::percent_decode_str;
 use redoubt_net::http::listener::{Response, line, response};
 use redoubt_wire::acl::PasswordHash;
 
 use super::Arguments;
-use super::board::Board;
-use super::page::{self, View};
+use super::board::{Board, Boards};
+use super::page::{self, Tab, View};
 
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
                       base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
@@ -41,19 +41,19 @@ pub struct Site {
     ip: IpAddr,
     public_name: Option<Authority>,
     is_behind_proxy: bool,
-    board: Arc<Mutex<Board>>,
-    /// The pages that were drawn, by the number of their survey and their view.
-    drawn: Mutex<BTreeMap<(u64, View), Bytes>>,
+    boards: Boards,
+    /// The pages that were drawn, by their group, the number of their survey, and their view.
+    drawn: Mutex<BTreeMap<(usize, u64, View), Bytes>>,
 }
 
 impl Site {
-    pub fn new(args: &Arguments, token: &str, board: Arc<Mutex<Board>>) -> Site {
+    pub fn new(args: &Arguments, token: &str, boards: Boards) -> Site {
         Site {
             token: PasswordHash::of(token.as_bytes()),
             ip: args.listen.ip(),
             public_name: args.public_name.clone(),
             is_behind_proxy: args.behind_proxy,
-            board,
+            boards,
             drawn: Mutex::default(),
         }
     }
@@ -78,8 +78,18 @@ impl Site {
             return refusal;
         }
         let file = |kind, text: &'static str| response(StatusCode::OK, kind, text);
-        match path.next() {
-            Some("") => self.page(head),
+        // The pages of the first group are at the top too.
+        let rest = path.next();
+        let named = rest.and_then(|rest| rest.split_once('/')).and_then(|(name, rest)| {
+            Some((
+                self.boards.iter().position(|(known, _)| {
+                    *known == percent_decode_str(name).decode_utf8_lossy() && !name.is_empty()
+                })?,
+                rest,
+            ))
+        });
+        match named.map(|(_, rest)| rest).or(rest) {
+            Some("") => self.page(head, named.map(|(group, _)| group)),
             Some("style.css") => file("text/css; charset=utf-8", include_str!("page/style.css")),
             Some("live.js") => file("text/javascript; charset=utf-8", include_str!("page/live.js")),
             Some("logo.svg") => file("image/svg+xml", include_str!("page/logo.svg")),
@@ -120,29 +130,32 @@ impl Site {
             || names.any(|name| name.eq_ignore_ascii_case(host))
     }
 
-    fn page(&self, head: &Parts) -> Response {
+    fn page(&self, head: &Parts, named: Option<usize>) -> Response {
         const HTML: &str = "text/html; charset=utf-8";
-        let board = self.board.lock();
+        let (group, mut tabs) = (named.unwrap_or(0), Vec::new());
+        for (at, (name, board)) in self.boards.iter().enumerate().filter(|_| self.boards.len() > 1) {
+            tabs.push(Tab::of(name, &board.lock(), at == group));
+        }
+        let view = View::parse(head.uri.query().unwrap_or_default(), named.is_none());
+        let board = self.boards[group].1.lock();
         let survey = HeaderValue::from(board.surveys);
         let mut page = match head.headers.get(SURVEY) == Some(&survey) {
             true => response(StatusCode::NO_CONTENT, HTML, ""),
-            false => response(
-                StatusCode::OK,
-                HTML,
-                self.draw(&board, View::parse(head.uri.query().unwrap_or_default())),
-            ),
+            false => response(StatusCode::OK, HTML, self.draw(group, &board, view, &tabs)),
         };
         page.headers_mut().insert(SURVEY, survey);
         page.headers_mut().insert(CURRENT_FOR, board.current_for_ms().into());
         page
     }
 
-    fn draw(&self, board: &Board, view: View) -> Bytes {
+    fn draw(&self, group: usize, board: &Board, view: View, tabs: &[Tab]) -> Bytes {
         let mut drawn = self.drawn.lock();
-        drawn.retain(|(survey, _), _| *survey == board.surveys);
-        let entry = drawn.entry((board.surveys, view));
-        let page = entry.or_insert_with_key(|(_, view)| page::draw(board, view).into_string().into()).clone();
-        if drawn.len() > MOST_PAGES {
+        drawn.retain(|(of, survey, _), _| *of != group || *survey == board.surveys);
+        let entry = drawn.entry((group, board.surveys, view));
+        let page = entry
+            .or_insert_with_key(|(_, _, view)| page::draw(board, view, tabs).into_string().into())
+            .clone();
+        if drawn.len() > MOST_PAGES * self.boards.len() {
             drawn.pop_last();
         }
         page

@@ -12,7 +12,7 @@ use redoubt_admin::deployment::{Deployment, ExtraChecks, Member, Mode};
 use redoubt_admin::terminal::Terminal;
 use redoubt_admin::{Admin, Error, Result, error};
 
-use super::board::{Board, Picture};
+use super::board::{Board, Boards, Picture};
 use super::readings;
 use crate::ctl::Ctl;
 use crate::verbs::monitoring::history::{Entry, gather};
@@ -30,6 +30,8 @@ const NEW_LINKS: u64 = 10;
 const EAGER_SURVEYS: u64 = 3;
 /// The most failovers that are kept, and the most other events.
 const MOST_EVENTS: usize = 200;
+const THREAD_FAILED: &str =
+    "A thread of the console has failed. Start the console again, and report the message above as a bug.";
 
 pub fn first_picture(ctl: &Ctl) -> Result<Picture> {
     let mut deployment = ctl.inspected()?;
@@ -41,11 +43,29 @@ fn picture_of(ctl: &Ctl, deployment: Deployment, inspection: ExtraChecks) -> Pic
     let mut picture =
         Picture::of(deployment, inspection, Duration::from_millis(ctl.options.probe_timeout_ms));
     ctl.aim(&picture.deployment, &mut picture.findings);
+    picture.left_out = ctl.left_out(&picture.deployment);
     picture
 }
 
-/// Surveys until the program is ended.
-pub fn forever(ctl: &Ctl, board: &Arc<Mutex<Board>>) -> Result {
+/// Surveys each group in a thread of its own, until the program is ended.
+pub fn all_forever(groups: Vec<Ctl>, boards: Boards) -> Result {
+    let mut threads = Vec::new();
+    for (at, ctl) in groups.into_iter().enumerate() {
+        let mut others = boards.clone();
+        let (_, board) = others.remove(at);
+        threads.push(
+            std::thread::Builder::new().spawn(move || forever(&ctl, &board, &others)).map_err(no_thread)?,
+        );
+    }
+    loop {
+        if let Some(at) = threads.iter().position(JoinHandle::is_finished) {
+            return threads.swap_remove(at).join().unwrap_or_else(|_| Err(THREAD_FAILED.into()));
+        }
+        sleep(LEAST_PAUSE);
+    }
+}
+
+fn forever(ctl: &Ctl, board: &Arc<Mutex<Board>>, others: &Boards) -> Result {
     let threads = [spawn(ctl, board, follow_history)?, spawn(ctl, board, readings::follow)?];
     let mut began = Instant::now();
     while !threads.iter().any(JoinHandle::is_finished) {
@@ -53,24 +73,27 @@ pub fn forever(ctl: &Ctl, board: &Arc<Mutex<Board>>) -> Result {
         let surveys = (picture.deployment.members().count() as u64).div_ceil(NEW_LINKS).min(QUIET_SURVEYS);
         // A Sentinel's first link may have the nodes' login, and so must not stand in for its own.
         if surveys > 1 && picture.deployment.mode == Mode::Cluster {
-            ctl.kept_links.during(|| (0..surveys).for_each(|_| began = survey_when_due(ctl, board, began)));
+            ctl.kept_links
+                .during(|| (0..surveys).for_each(|_| began = survey_when_due(ctl, board, others, began)));
         } else {
-            began = survey_when_due(ctl, board, began);
+            began = survey_when_due(ctl, board, others, began);
         }
     }
-    Err("A thread of the console has failed. Start the console again, and report the message above as a bug."
-        .into())
+    Err(THREAD_FAILED.into())
 }
 
 /// Posts the survey that follows the one that began `before`, and returns when it has begun itself.
-fn survey_when_due(ctl: &Ctl, board: &Mutex<Board>, before: Instant) -> Instant {
+fn survey_when_due(ctl: &Ctl, board: &Mutex<Board>, others: &Boards, before: Instant) -> Instant {
     let interval = board.lock().picture.interval();
     sleep(LEAST_PAUSE);
     while !std::mem::take(&mut board.lock().is_survey_due) && before.elapsed() < interval {
         sleep(readings::GLANCE.min(interval.saturating_sub(before.elapsed())));
     }
     let (began, inspection) = (Instant::now(), board.lock().inspection.clone());
-    let picture = ctl.survey().map(|deployment| picture_of(ctl, deployment, inspection));
+    let mut picture = ctl.survey().map(|deployment| picture_of(ctl, deployment, inspection));
+    if let Ok(picture) = &mut picture {
+        others.iter().for_each(|(name, other)| picture.heed(name, &other.lock()));
+    }
     board.lock().post(picture);
     began
 }

@@ -130,9 +130,11 @@ fn blueprint_of(hosts: Vec<Host>, own: &Files, known: &[String]) -> Result<Bluep
     };
     // No file gets a secret that is made up here, since a new host takes each user's line from the others.
     let of = |file, user| newest_password(file, user, known).unwrap_or_else(secret);
-    let passwords = newest_password(node, "default", known).map(|nodes| Passwords {
+    let adopted = super::texts::ADOPTED_ADMINISTRATOR;
+    let administrator = |file: &Settings| if file.has(Key::user(adopted)) { adopted } else { "default" };
+    let passwords = newest_password(node, administrator(node), known).map(|nodes| Passwords {
         nodes,
-        sentinels: of(sentinel, "default"),
+        sentinels: of(sentinel, administrator(sentinel)),
         application: of(node, "application"),
         replica: of(node, if is_cluster { "member" } else { "replica" }),
         sentinel: of(node, "sentinel"),
@@ -153,6 +155,7 @@ fn blueprint_of(hosts: Vec<Host>, own: &Files, known: &[String]) -> Result<Bluep
         zones: BTreeMap::new(),
         needs_two_zones: false,
         sites: Default::default(),
+        borrows_sentinels: false,
         appendonly: node.is_on("appendonly"),
         appendfsync: match node.value("appendfsync") {
             Some(word) if !word.eq_ignore_ascii_case("always") => AppendFsync::Everysec,

@@ -68,6 +68,9 @@ pub struct Blueprint {
     pub needs_two_zones: bool,
     #[serde(skip)]
     pub sites: Sites,
+    /// An earlier group has the same Sentinels and agents, and has chosen their ports for HTTP.
+    #[serde(skip)]
+    pub borrows_sentinels: bool,
     pub appendonly: bool,
     #[serde(default = "AppendFsync::unstated", skip_serializing_if = "AppendFsync::is_unstated")]
     pub appendfsync: AppendFsync,
@@ -260,7 +263,8 @@ impl Blueprint {
 
     /// The number of programs on a host that has all.
     fn programs(&self) -> usize {
-        self.ports.len() + usize::from(self.sentinels.is_some()) + usize::from(self.virtual_ip().is_some())
+        let shared = usize::from(self.sentinels.is_some()) + usize::from(self.virtual_ip().is_some());
+        self.ports.len() + if self.borrows_sentinels { 0 } else { shared }
     }
 
     /// The ports for HTTP: those of the nodes, then the Sentinel's, then the agent's.

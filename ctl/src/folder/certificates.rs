@@ -106,6 +106,8 @@ impl Folder {
                 .filter_map(|it| self.blueprint.virtual_ip_at(it))
                 .map(|ip| ip.address),
         );
+        let others = self.groups.iter().filter(|group| group.name != self.group_name());
+        addresses.extend(others.filter_map(|group| Some(group.blueprint.virtual_ip()?.address)));
         let mut names = Vec::from_iter(addresses.iter().chain([&host.address]).map(IpAddr::to_string));
         names.extend(is_plain_name(&host.name).then(|| host.name.to_lowercase()));
         names.extend(["127.0.0.1", "localhost", PEER_NAME].map(String::from));

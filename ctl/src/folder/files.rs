@@ -6,11 +6,12 @@ use std::net::IpAddr;
 use super::Result;
 use x509_parser::certificate::X509Certificate;
 
-use super::blueprint::Blueprint;
 use super::key::is_secret;
 use super::settings::Settings;
 
 pub const BLUEPRINT: &str = "deployment.json";
+/// The servers that `deploy` has yet to replace.
+pub const ADOPTION: &str = "adoption.json";
 pub const CA_CERTIFICATE: &str = "ca.crt";
 pub const CA_KEY: &str = "ca.key";
 /// The folder with what applications need.
@@ -61,6 +62,11 @@ pub fn node(port: u16) -> String {
     format!("node-{port}.conf")
 }
 
+/// The service that reads the file of a node or a Sentinel.
+pub fn unit_of(name: &str) -> String {
+    format!("redoubt-{}", name.trim_end_matches(".conf").replace('-', "@"))
+}
+
 pub fn port_of(name: &str) -> Option<u16> {
     name.strip_prefix("node-")?.strip_suffix(".conf")?.parse().ok()
 }
@@ -70,6 +76,13 @@ pub fn ports_in(files: &Files) -> Vec<u16> {
     let mut ports = Vec::from_iter(files.keys().filter_map(|name| port_of(name)));
     ports.sort_unstable();
     ports
+}
+
+/// The ports in the addresses of a `redoubtctl.conf`, the lowest first.
+pub fn ports_listed(ctl: &Settings) -> Vec<u16> {
+    let addresses = ctl.get("address").into_iter().flat_map(|line| &line.words);
+    let ports = addresses.filter_map(|address| address.rsplit_once(':')?.1.parse().ok());
+    std::collections::BTreeSet::from_iter(ports).into_iter().collect()
 }
 
 /// Whether this is the file of a node or a Sentinel.
@@ -158,6 +171,6 @@ pub fn bundle<'a>(texts: impl IntoIterator<Item = &'a String>) -> String {
 }
 
 /// The text of `deployment.json`.
-pub fn stored(blueprint: &Blueprint) -> Result<String> {
-    serde_json::to_string_pretty(blueprint).map(|text| text + "\n").map_err(|error| error.to_string())
+pub fn stored(content: &impl serde::Serialize) -> Result<String> {
+    serde_json::to_string_pretty(content).map(|text| text + "\n").map_err(|error| error.to_string())
 }

@@ -21,13 +21,16 @@ impl Folder {
     pub fn pass_settings_on(&self, host: &Host, new: &mut Files) {
         let beside =
             Vec::from_iter(self.blueprint.hosts_beside(host).filter_map(|it| self.hosts.get(&it.name)));
-        let models = Vec::from_iter(self.hosts.values().filter(|files| files::are_declared(files)));
+        // The new host may have the files of other groups already.
+        let others = self.hosts.iter().filter(|(name, _)| **name != host.name).map(|(_, own)| own);
+        let models = Vec::from_iter(others.filter(|files| files::are_declared(files)));
         let names = BTreeSet::from_iter(models.iter().flat_map(|own| own.keys()));
         // A witness need not have a file that only nodes include.
         let with_data = Vec::from_iter(models.iter().copied().filter(|own| !files::ports_in(own).is_empty()));
         // Only one host may have a node on some port. The first nodes then show which settings are each host's own.
         let first = files::node(self.blueprint.ports[0]);
         let firsts = Vec::from_iter(with_data.iter().map(|own| files::settings(own, &first)));
+        let lens = self.lens();
         let individual = BTreeSet::from_iter(firsts.iter().flat_map(|file| file.differences(&firsts[0])));
         for name in names.into_iter().filter(|name| !name.starts_with("tls/host.")) {
             if files::has_settings(name) {
@@ -41,7 +44,8 @@ impl Folder {
                         };
                         let is_own_zone = key.name == super::zones::DIRECTIVE && file.has(key);
                         let is_of_site = self.blueprint.has_sites() && OF_SITE.contains(&&*key.name);
-                        if is_common && !is_own_zone && !is_of_site && !OF_MEMBERS.contains(&&*key.name) {
+                        let is_of_others = OF_MEMBERS.contains(&&*key.name) || lens.is_others_line(key);
+                        if is_common && !is_own_zone && !is_of_site && !is_of_others {
                             file.copy(key, &all[0]);
                         }
                     }

@@ -7,9 +7,10 @@ pub mod cache;
 pub mod certificates;
 mod clients;
 pub mod files;
-mod groups;
+pub mod groups;
 pub mod includes;
 pub mod key;
+pub mod lens;
 mod members;
 mod requests;
 pub mod resources;
@@ -22,7 +23,7 @@ pub mod virtual_ip;
 pub mod volume;
 pub mod zones;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, DirBuilder};
 use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
@@ -34,6 +35,7 @@ use redoubt_wire::input::decoded;
 
 use self::blueprint::{Blueprint, FEWEST_HOSTS, Host};
 use self::files::{BLUEPRINT, CA_CERTIFICATE, CA_KEY, EARLIER, Files};
+use self::groups::{Group, Groups};
 
 pub const USUAL_FOLDER: &str = "redoubt-hosts";
 /// The start of the name of each authority that this tool makes.
@@ -44,16 +46,20 @@ const IGNORE_ALL: [&str; 2] = [".gitignore", "# This folder has keys and passwor
 /// The folder's errors are all of one kind, so their text is enough.
 pub type Result<T = ()> = std::result::Result<T, String>;
 
-/// A folder in memory.
+/// A folder in memory, as one of its groups sees it.
+#[derive(Clone)]
 pub struct Folder {
     pub path: PathBuf,
+    pub groups: Groups,
     pub blueprint: Blueprint,
     /// The files of the blueprint's hosts, by their names.
     pub hosts: BTreeMap<String, Files>,
     /// The files beside the hosts' folders that are to be written.
     pub shared: Files,
-    /// All hosts that had a folder when this one was read.
-    on_disk: Vec<Host>,
+    /// Those of the groups that were shown before, by their paths.
+    placed: Files,
+    /// All hosts that had a folder when this one was read, each with its files.
+    on_disk: Vec<(Host, Files)>,
     /// Those, and the hosts that have left before.
     pub ever: Vec<Host>,
     /// Why some of the operator's own files were not read. Only `deploy` needs them.
@@ -66,9 +72,11 @@ impl Folder {
     pub fn new(path: &Path, blueprint: Blueprint) -> Folder {
         Folder {
             path: path.into(),
+            groups: Groups::of(blueprint.clone()),
             blueprint,
             hosts: BTreeMap::new(),
             shared: Files::from([IGNORE_ALL.map(String::from).into()]),
+            placed: Files::new(),
             on_disk: Vec::new(),
             ever: Vec::new(),
             unread: Vec::new(),
@@ -76,46 +84,76 @@ impl Folder {
         }
     }
 
+    /// A folder with these groups and no files, which shows the first of them.
+    pub fn of_groups(path: &Path, all: Vec<Group>) -> Folder {
+        let folder = Folder::new(path, all[0].blueprint.clone());
+        Folder { groups: Groups::of_all(all), ..folder }
+    }
+
     /// The folder in which `file` belongs to a host, if there is one.
     pub fn around(file: &Path) -> Option<PathBuf> {
-        let folder = file.canonicalize().ok()?.parent()?.parent()?.to_owned();
+        let folder = redoubt_admin::groups::root_of(&file.canonicalize().ok()?).parent()?.to_owned();
         folder.join(BLUEPRINT).exists().then_some(folder)
     }
 
+    /// That folder, with the group whose `redoubtctl.conf` this is.
+    pub fn of_file(file: &Path) -> Option<Result<Folder>> {
+        let (path, file) = (Folder::around(file)?, file.canonicalize().ok()?);
+        Some(Folder::read(&path).and_then(|mut folder| {
+            let first = folder.groups.iter().find(|it| it.is_first).map(|it| it.name.clone());
+            let owner = redoubt_admin::groups::owner_of(&file).map(String::from).or(first);
+            folder.choose(&owner.unwrap_or_default()).map(|()| folder)
+        }))
+    }
+
+    /// Reads a folder, and shows a group that has all hosts and all shared files.
     pub fn read(path: &Path) -> Result<Folder> {
+        Folder::read_group(path, None)
+    }
+
+    pub fn read_group(path: &Path, name: Option<&str>) -> Result<Folder> {
         let fix =
             "Name the folder that `redoubtctl init --mode …` wrote. If it is lost, run `redoubtctl rebuild`";
-        let damaged =
-            |why: &dyn std::fmt::Display| format!("{} is damaged: {why}", path.join(BLUEPRINT).display());
-        let blueprint: Blueprint =
-            serde_json::from_str(&read(path, BLUEPRINT, fix)?).map_err(|why| damaged(&why))?;
-        if blueprint.ports.is_empty() || blueprint.hosts.is_empty() {
-            return Err(damaged(&"it names no port or no host."));
+        let mut groups = Groups::parse(&read(path, BLUEPRINT, fix)?)
+            .map_err(|why| format!("{} is damaged: {why}", path.join(BLUEPRINT).display()))?;
+        let (mut unread, blueprints) =
+            (Vec::new(), Vec::from_iter(groups.iter().map(|it| it.blueprint.clone())));
+        blueprints.iter().try_for_each(Blueprint::check_names)?;
+        for host in BTreeSet::from_iter(blueprints.iter().flat_map(|it| &it.hosts).map(|host| &host.name)) {
+            groups.take_files(host, read_all(&path.join(host), &mut unread)?);
         }
-        blueprint.check_names()?;
         let earlier = path.join(EARLIER).read_dir().into_iter().flatten().flatten().map(|entry| entry.path());
-        let mut unread = Vec::new();
-        let hosts = blueprint
-            .hosts
-            .iter()
-            .map(|host| Ok((host.name.clone(), read_all(&path.join(&host.name), &mut unread)?)));
         let mut folder = Folder {
-            hosts: hosts.collect::<Result<_>>()?,
+            groups,
             unread,
             // An operator may have deleted `.gitignore`, to keep the folder in an encrypted repository.
             shared: Files::new(),
             on_disk: hosts_in(path),
-            ever: earlier.chain([path.into()]).flat_map(|path| hosts_in(&path)).collect(),
-            ..Folder::new(path, blueprint.clone())
+            ever: earlier
+                .chain([path.into()])
+                .flat_map(|path| hosts_in(&path))
+                .map(|(host, _)| host)
+                .collect(),
+            ..Folder::new(path, blueprints[0].clone())
         };
-        folder.follow_virtual_ip();
-        folder.follow_zones();
-        let first = files::node(blueprint.ports[0]);
-        let with_data = Vec::from_iter(folder.hosts.values().filter(|own| own.contains_key(&first)));
-        folder.blueprint.is_cache = !blueprint.appendonly
-            && !with_data.is_empty()
-            && with_data.iter().all(|own| includes::settings(own, &first).is_of_cache());
+        folder.show(0);
+        let name = name.map_or_else(|| folder.group_names().remove(0), String::from);
+        if name != folder.group_name() {
+            folder.choose(&name)?;
+        }
         Ok(folder)
+    }
+
+    /// Makes the blueprint say what the group's files say, which the operator may have edited.
+    fn follow_files(&mut self) {
+        self.follow_virtual_ip();
+        self.follow_zones();
+        let first = files::node(self.blueprint.ports[0]);
+        let with_data = Vec::from_iter(self.hosts.values().filter(|own| own.contains_key(&first)));
+        if !with_data.is_empty() {
+            self.blueprint.is_cache = !self.blueprint.appendonly
+                && with_data.iter().all(|own| includes::settings(own, &first).is_of_cache());
+        }
     }
 
     /// Fails unless each host has files that its members only read.
@@ -132,9 +170,9 @@ impl Folder {
 
     /// The files that differ from those on disk.
     pub fn changes(&self) -> Result<Files> {
-        let mut all = self.shared.clone();
-        all.insert(BLUEPRINT.into(), files::stored(&self.blueprint)?);
-        for (host, own) in &self.hosts {
+        let mut all = Files::from_iter(self.placed.clone().into_iter().chain(self.placed_shared()));
+        all.insert(BLUEPRINT.into(), self.stored()?);
+        for (host, own) in &self.whole() {
             all.extend(own.iter().map(|(name, text)| (format!("{host}/{name}"), text.clone())));
         }
         all.retain(|name, text| !fs::read(self.path.join(name)).is_ok_and(|old| old == text.as_bytes()));
@@ -148,13 +186,13 @@ impl Folder {
     /// The changes in an order in which the hosts' revisions differ until all are written. The blueprint comes before a new
     /// host's files, which would pass for those of a former host, and an authority before its certificates.
     pub fn writes(&self) -> Result<Vec<(String, String)>> {
-        let mut all = Vec::from_iter(self.changes()?);
+        let (mut all, shared) = (Vec::from_iter(self.changes()?), self.placed_shared());
         let is_revision = |name: &str| name.split_once('/').is_some_and(|(_, name)| name == files::REVISION);
         let first = all.iter().map(|(name, _)| name.clone()).find(|name| is_revision(name));
         all.sort_by_key(|(name, _)| match name {
             _ if name == IGNORE_ALL[0] || name == BLUEPRINT => 0,
             _ if Some(name) == first.as_ref() => 1,
-            _ if self.shared.contains_key(name) => 2,
+            _ if shared.contains_key(name) || self.placed.contains_key(name) => 2,
             _ => 3 + u8::from(is_revision(name)),
         });
         Ok(all)
@@ -172,6 +210,7 @@ impl Folder {
             .values_mut()
             .filter(|own| !own.is_empty())
             .for_each(|own| drop(own.insert(files::REVISION.into(), text.clone())));
+        self.pass_revision_on(&text);
     }
 
     /// Copies those of these files that exist, before they are replaced.
@@ -188,17 +227,28 @@ impl Folder {
 
     /// Takes hosts out of the blueprint and of all lists. A host that an earlier run has taken out is no mistake.
     pub fn drop_hosts(&mut self, names: &[String]) -> Result {
-        let known = [self.ever.clone(), self.blueprint.hosts.clone()].concat();
+        self.drop_hosts_of_group(names)?;
+        if names.is_empty() {
+            Ok(())
+        } else {
+            self.for_other_groups(|other| other.drop_hosts_of_group(names))
+        }
+    }
+
+    fn drop_hosts_of_group(&mut self, names: &[String]) -> Result {
+        let listed = self.groups.iter().flat_map(|group| group.blueprint.hosts.clone());
+        let known = Vec::from_iter(listed.chain(self.ever.clone()));
         for name in names {
             if !known.iter().any(|host| host.is_called(name)) {
                 let hosts = joined(&self.blueprint.hosts, ", ");
                 return Err(format!("--remove {name}: the hosts are {hosts}."));
             }
-            let has_left = !self.blueprint.hosts.iter().chain(&self.on_disk).any(|host| host.is_called(name));
+            let has_left =
+                !self.blueprint.hosts.iter().chain(&self.hosts_on_disk()).any(|host| host.is_called(name));
             if has_left {
                 continue;
             }
-            self.demand_one_group("--remove")?;
+            self.demand_known_masters("--remove")?;
             self.blueprint.hosts.retain(|host| !host.is_called(name));
             if self.blueprint.hosts.len() < FEWEST_HOSTS {
                 return Err(format!(
@@ -212,9 +262,15 @@ impl Folder {
         Ok(())
     }
 
+    /// The hosts that had files of this group when the folder was read.
+    fn hosts_on_disk(&self) -> Vec<Host> {
+        let name = self.lens().path_of(files::CTL);
+        self.on_disk.iter().filter(|(_, all)| all.contains_key(&name)).map(|(host, _)| host.clone()).collect()
+    }
+
     /// The hosts that still have their folders, and are not in the blueprint.
     pub fn former_hosts(&self) -> Vec<Host> {
-        let mut hosts = self.on_disk.clone();
+        let mut hosts = self.hosts_on_disk();
         hosts.retain(|host| {
             self.blueprint.hosts.iter().all(|own| own.address != host.address && own.name != host.name)
         });
@@ -224,21 +280,27 @@ impl Folder {
     /// Moves the folder of a host that has left out of the way.
     pub fn retire(&self, host: &Host) -> Result {
         // A host that has come back has no folder, and its name may be its successor's by now.
-        if !self.on_disk.contains(host) {
+        if !self.hosts_on_disk().contains(host) {
             return Ok(());
         }
-        let (from, to) = (self.path.join(&host.name), self.place_for_earlier());
-        let moved = DirBuilder::new()
-            .recursive(true)
-            .mode(0o700)
-            .create(&to)
-            .and_then(|()| fs::rename(&from, to.join(&host.name)));
-        moved.map_err(|error| format!("Cannot move {} away: {error}.", from.display()))
+        self.move_away(std::slice::from_ref(&host.name))
+    }
+
+    /// Moves those of these files and folders that exist to the earlier ones.
+    pub fn move_away(&self, names: &[String]) -> Result {
+        let place = self.place_for_earlier();
+        for name in names.iter().filter(|name| self.path.join(name).exists()) {
+            let (from, to) = (self.path.join(name), place.join(name));
+            let made = DirBuilder::new().recursive(true).mode(0o700).create(to.parent().unwrap_or(&place));
+            let moved = made.and_then(|()| fs::rename(&from, to));
+            moved.map_err(|error| format!("Cannot move {} away: {error}.", from.display()))?;
+        }
+        Ok(())
     }
 
     /// The text of a file for applications, as it is on disk.
     pub fn of_applications(&self, name: &str) -> Option<String> {
-        read(&self.path.join(files::APPLICATION), name, "").ok()
+        read(&self.application_path(), name, "").ok()
     }
 
     pub fn deploy_command(&self) -> String {
@@ -247,12 +309,13 @@ impl Folder {
     }
 }
 
-fn hosts_in(folder: &Path) -> Vec<Host> {
+fn hosts_in(folder: &Path) -> Vec<(Host, Files)> {
     let host = |entry: fs::DirEntry| {
         let name = entry.file_name().into_string().ok().filter(|name| files::is_managed(name))?;
-        let own =
-            entry.path().join(files::CTL).exists().then(|| read_all(&entry.path(), &mut Vec::new()))?.ok()?;
-        Some(Host::new(name, files::address_in(&own)?))
+        let is_host =
+            [files::CTL, redoubt_admin::groups::FOLDER].iter().any(|it| entry.path().join(it).exists());
+        let own = is_host.then(|| read_all(&entry.path(), &mut Vec::new()))?.ok()?;
+        Some((Host::new(name, files::address_in(&own)?), own))
     };
     folder.read_dir().into_iter().flatten().flatten().filter_map(host).collect()
 }

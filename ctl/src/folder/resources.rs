@@ -1,6 +1,6 @@
 //! Changes the memory and the ports for metrics in the files of a deployment that exists. No I/O.
 
-use super::files::{self, AGENT};
+use super::files::{self, AGENT, SENTINEL};
 use super::key::Key;
 use super::{Folder, Result, texts};
 
@@ -42,7 +42,9 @@ impl Folder {
                 texts::of_host(&self.blueprint, host, false),
                 self.hosts.entry(host.name.clone()).or_default(),
             );
-            for name in fresh.keys().filter(|name| files::is_server(name) || *name == AGENT) {
+            let is_shared =
+                |name: &str| !self.blueprint.borrows_sentinels && [SENTINEL, AGENT].contains(&name);
+            for name in fresh.keys().filter(|name| files::port_of(name).is_some() || is_shared(name)) {
                 let model = files::settings(&fresh, name);
                 files::edit(own, name, |file| {
                     if first.is_none() {

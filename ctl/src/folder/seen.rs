@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
 use std::net::IpAddr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use redoubt_wire::acl::PasswordHash;
 use serde::{Deserialize, Serialize};
@@ -56,9 +56,8 @@ pub struct Place {
 }
 
 impl Seen {
-    pub fn read(folder: &Path) -> Result<Seen> {
-        let path = folder.join(SEEN);
-        let read = match redoubt_wire::input::read(&path) {
+    pub fn read(path: &Path) -> Result<Seen> {
+        let read = match redoubt_wire::input::read(path) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Seen::default()),
             Err(error) => Err(error.to_string()),
             Ok(bytes) => serde_json::from_slice(&redoubt_wire::input::decoded(&bytes))
@@ -72,17 +71,24 @@ impl Seen {
         })
     }
 
-    pub fn save(&self, folder: &Path) -> Result {
+    pub fn save(&self, path: &Path) -> Result {
         let text = serde_json::to_string_pretty(self).map_err(|error| error.to_string())?;
-        super::write(folder, &[(SEEN.into(), text + "\n")].into())
+        let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
+        super::write(path.parent().unwrap_or(Path::new("")), &[(name, text + "\n")].into())
     }
 }
 
 impl Folder {
+    /// The file with this group's record.
+    pub fn record_path(&self) -> PathBuf {
+        let folders = self.lens().folder.map(|name| Path::new(redoubt_admin::groups::FOLDER).join(name));
+        self.path.join(folders.unwrap_or_default()).join(SEEN)
+    }
+
     /// Begins the record of a folder that `init` or `rebuild` has just written.
     pub fn begin_record(&self) -> Result {
         let hosts = self.blueprint.hosts.iter().map(|it| (it.address, [state(&self.hosts[&it.name])].into()));
-        Seen { hosts: hosts.collect(), ..Seen::default() }.save(&self.path)
+        Seen { hosts: hosts.collect(), ..Seen::default() }.save(&self.record_path())
     }
 }
 

@@ -12,6 +12,9 @@ use super::sites::{READS_WHEN_DOWN, SERVING_SITE};
 /// The comment above `appendfsync always`.
 pub const SYNCS_ALWAYS: &str = "A power cut costs this node no acknowledged write (docs/backups.md).";
 
+/// The user as whom this tool logs in on adopted members, whose `default` user is the applications'.
+pub const ADOPTED_ADMINISTRATOR: &str = "redoubtctl";
+
 const TLS_FOLDER: &str = "/etc/redoubt/tls";
 /// The time after which a master's host that refuses connections counts as down. systemd restarts a node after a second at least.
 const DOWN_ON_REFUSED_MS: u64 = 50;
@@ -430,7 +433,7 @@ impl Writer<'_> {
         let (blueprint, mut text) = (self.blueprint, Text::default());
         let all = joined(blueprint.hosts_beside(self.host).map(|host| json!(host.at(sentinels.port))), ", ");
         let mut lines = vec![format!("sentinels: [{all}]")];
-        if let Some(port) = blueprint.all_http_ports().last() {
+        if let Some(port) = blueprint.all_http_ports().nth(blueprint.ports.len() + 1) {
             lines
                 .extend([format!("http-port: {port}"), format!("http-bind: [{}]", json!(self.host.address))]);
         }

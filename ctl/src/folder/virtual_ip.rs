@@ -68,6 +68,11 @@ impl Folder {
             own.remove(AGENT);
             self.has_retired_agents = self.blueprint.virtual_ip().is_none();
         }
+        if !self.lens().is_clear() {
+            // The file stays for the other groups, so it does not show that this one has had an address.
+            let has_file = self.hosts.values().any(|own| own.contains_key(AGENT));
+            self.has_retired_agents = self.blueprint.virtual_ip().is_none() && !has_file;
+        }
         let all = Vec::from_iter(self.blueprint.data_hosts().map(|host| &self.hosts[&host.name]));
         let Some(first) = all.first() else { return };
         let (named, known) = (addresses_in(first), self.blueprint.virtual_ip());
@@ -102,7 +107,7 @@ impl Folder {
         self.blueprint.check_site_ips()?;
         let lacks_agents =
             self.blueprint.data_hosts().any(|host| !self.hosts[&host.name].contains_key(AGENT));
-        let node = files::node(self.blueprint.ports[0]);
+        let (node, others_have_agents) = (files::node(self.blueprint.ports[0]), self.others_have_agents());
         for host in &self.blueprint.hosts {
             let Some(ip) = self.blueprint.virtual_ip_at(host) else { continue };
             let own = self.hosts.entry(host.name.clone()).or_default();
@@ -115,7 +120,7 @@ impl Folder {
             }
             for (name, user) in [(&*node, Key::user("agent")), (SENTINEL, Key::user("vip"))] {
                 let (present, model) = (files::settings(own, name), files::settings(&fresh, name));
-                if !lacks_agents || !model.has(&user) {
+                if !lacks_agents || !model.has(&user) || (name == SENTINEL && others_have_agents) {
                     continue;
                 }
                 if present.has(&user) && present.get(&user) != model.get(&user) {
@@ -141,6 +146,7 @@ impl Folder {
 
     /// Takes the virtual IP out of all files but the certificates. An agent's empty file tells `deploy` to stop that agent.
     pub fn drop_virtual_ip(&mut self) -> Result {
+        let user = Vec::from_iter((!self.others_have_agents()).then(|| Key::user("vip")));
         let sentinels = self.blueprint.sentinels.as_mut().ok_or(NO_SENTINELS)?;
         let known = sentinels.virtual_ip.take().map(|ip| ip.address);
         self.blueprint.sites.virtual_ips.clear();
@@ -151,7 +157,7 @@ impl Folder {
         }
         for own in self.hosts.values_mut() {
             files::edit(own, SENTINEL, |file| {
-                file.remove(&[Key::sentinel("vip", &sentinels.master_name), Key::user("vip")])
+                file.remove(&[&[Key::sentinel("vip", &sentinels.master_name)], &user[..]].concat())
             });
             for port in files::ports_in(own) {
                 files::edit(own, &files::node(port), |file| {

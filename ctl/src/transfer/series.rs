@@ -134,6 +134,24 @@ pub fn list(folder: &Path) -> Vec<Backup> {
     named_by_time(folder).into_iter().filter_map(read).collect()
 }
 
+/// The backups of the chosen group in a folder that has a folder for each group. Any other source is returned as it is.
+pub fn part_of_group(ctl: &crate::ctl::Ctl, source: &Path) -> Result<PathBuf> {
+    let Some(name) = &ctl.group else { return Ok(source.into()) };
+    if source.join(name).is_dir() {
+        return Ok(source.join(name));
+    }
+    // Backups from the time of one group lie in the folder itself, and may be of any group.
+    if ctl.groups.len() > 1 && !named_by_time(source).is_empty() && !source.ends_with(name)
+        || ctl.groups.iter().any(|other| source.join(&other.name).is_dir())
+    {
+        return Err(redoubt_admin::printable_error!(
+            "{} has no folder {name} with that group's backups. To restore another backup, name that backup's own folder.",
+            source.display()
+        ));
+    }
+    Ok(source.into())
+}
+
 /// Those of the `earlier` backups, the newest first, that may go when a new one of the nodes in `table` is there.
 pub fn surplus(mut earlier: Vec<Backup>, table: &[Entry], keep: u32, new_one_has_keys: bool) -> Vec<Backup> {
     let local_host = local_host_of(table);

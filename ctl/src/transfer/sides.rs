@@ -7,7 +7,7 @@ use std::path::Path;
 
 use redoubt_admin::access::Access;
 use redoubt_admin::deployment::side::Side;
-use redoubt_admin::{Result, error};
+use redoubt_admin::{Result, error, groups};
 
 use crate::ctl::Ctl;
 
@@ -16,7 +16,8 @@ pub const HELP: &str = "\
 Each deployment is an ADDRESS or @FILE. An ADDRESS is a server, a Sentinel or a node of a cluster: HOST:PORT,
 redis://[USER[:PASSWORD]@]HOST[:PORT], or rediss://… for TLS. The common options apply to each ADDRESS;
 REDOUBTCTL_SECOND_AUTH gives the second one another password, and --askpass asks for each. @FILE is a redoubtctl.conf
-with the addresses, logins and certificates of one deployment, to which nothing else applies.";
+with the addresses, logins and certificates of one deployment, to which nothing else applies. It may be the
+folder of `init`, and @FOLDER:GROUP names one of its groups.";
 
 /// The password of the second deployment, if it is not that of the first.
 const SECOND_AUTH: &str = "REDOUBTCTL_SECOND_AUTH";
@@ -71,9 +72,10 @@ fn second_access(ctl: &Ctl, text: &str) -> Result<Access> {
 
 fn access_to(ctl: &Ctl, text: Option<&str>) -> Result<Access> {
     let Some(file) = text.and_then(|text| text.strip_prefix('@')) else {
+        ctl.demand_group()?;
         return Access::from_options(&ctl.options, text);
     };
-    let access = Access::load(Some(Path::new(file)))?;
+    let access = Access::load(Some(&groups::file_of(Path::new(file))?))?;
     match access.addresses.is_empty() {
         true => Err(error!("{file} names no member. Write `address HOST:PORT` into it.")),
         false => Ok(access),
@@ -89,7 +91,7 @@ fn password_in(address: &str) -> Option<String> {
 fn refuse_unused_options(ctl: &Ctl) -> Result {
     let options = &ctl.options;
     let is_typed = options.pass.is_some() && options.pass != std::env::var("REDISCLI_AUTH").ok();
-    let names = [&options.user, &options.sentinel_user, &options.master_name];
+    let names = [&options.user, &options.sentinel_user, &options.master_name, &options.group];
     let has_tls = !matches!(options.tls.clone().load(), Ok(None));
     match is_typed || options.askpass || has_tls || names.iter().any(|name| name.is_some()) {
         true => {

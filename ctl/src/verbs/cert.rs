@@ -58,7 +58,7 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
     | Action::Request { folder: path, .. }
     | Action::DropOld { folder: path }) = &args.action;
     let mut folder = Folder::read(path)?;
-    let (deploy, application) = (folder.deploy_command(), path.join(APPLICATION));
+    let (deploy, application) = (folder.deploy_command(), folder.application_path());
     if !folder.blueprint.tls {
         return Err(error!(
             "The deployment of {} has no TLS. docs/security.md shows how to turn it on.",
@@ -77,7 +77,7 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
     }
     let has_client_certificate = folder.blueprint.passwords.is_none();
     let next = if let Action::Renew { names: Names { added, dropped }, .. } = &args.action {
-        let earlier = std::fs::read_to_string(path.join(&of_applications)).unwrap_or_default();
+        let earlier = std::fs::read_to_string(application.join(CA_CERTIFICATE)).unwrap_or_default();
         folder.shared.extend(certificates::of_authority(&folder.blueprint, &authority)?);
         folder.shared.insert(of_applications, files::bundle([&earlier, &own]));
         // Applications go on with a certificate of the old authority until the hosts take the new one.
@@ -115,6 +115,9 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
     folder.save()?;
     ctl.out.say(format_args!("[OK] The new files are in {}.", path.display()));
     ctl.out.say(next);
+    if folder.groups.are_several() {
+        ctl.out.say("That goes for the applications of each group.");
+    }
     Ok(())
 }
 

@@ -250,7 +250,7 @@ impl Map<'_> {
             }
             h3 { "If you want to stop it" }
             p { (stop_verdict(host)) }
-            p.obstacle { @if let Some(why) = &host.obstacle { (prose(why)) } }
+            p.obstacle { @if let Some(why) = host.obstacle.as_ref().or(host.obstacle_elsewhere.as_ref()) { (prose(why)) } }
         }
     }
 }
@@ -258,7 +258,7 @@ impl Map<'_> {
 fn stop_verdict(host: &Host) -> Html {
     let (tone, text) = if host.is_down {
         (Tone::Bad, "Down")
-    } else if host.obstacle.is_some() {
+    } else if host.obstacle.is_some() || host.obstacle_elsewhere.is_some() {
         (Tone::Note, "Must not stop")
     } else {
         (Tone::Good, "Safe to stop")

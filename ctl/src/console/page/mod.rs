@@ -31,14 +31,36 @@ pub struct View {
     is_history: bool,
     /// The graphs show only the last minutes.
     is_recent: bool,
+    /// The path names no group.
+    is_at_top: bool,
+}
+
+/// The link to a group's pages, with its state.
+pub struct Tab {
+    name: String,
+    tone: Tone,
+    word: &'static str,
+    is_shown: bool,
+}
+
+impl Tab {
+    pub fn of(name: &str, board: &Board, is_shown: bool) -> Tab {
+        let Verdict { tone, word, .. } = Verdict::of(board);
+        Tab { name: name.into(), tone, word, is_shown }
+    }
+
+    fn link(&self, from: &View) -> String {
+        let name = utf8_percent_encode(&self.name, NON_ALPHANUMERIC);
+        format!("{}/{name}/", if from.is_at_top { "." } else { ".." })
+    }
 }
 
 impl View {
-    pub fn parse(query: &str) -> View {
+    pub fn parse(query: &str, is_at_top: bool) -> View {
         let has = |word| query.split('&').any(|part| part == word);
         let member = query.split('&').find_map(|part| part.strip_prefix("member="));
         let member = member.map(|text| percent_decode_str(text).decode_utf8_lossy().into_owned());
-        View { member, is_history: has("history"), is_recent: has("recent") }
+        View { member, is_history: has("history"), is_recent: has("recent"), is_at_top }
     }
 
     fn of_member(address: &impl ToString) -> View {
@@ -53,7 +75,7 @@ impl View {
     }
 }
 
-pub fn draw(board: &Board, view: &View) -> Html {
+pub fn draw(board: &Board, view: &View, tabs: &[Tab]) -> Html {
     let (deployment, verdict) = (&board.picture.deployment, Verdict::of(board));
     let name = match deployment.mode {
         Mode::Sentinel => format!("{} under Sentinels", deployment.name),
@@ -75,6 +97,15 @@ pub fn draw(board: &Board, view: &View) -> Html {
             body {
                 header #top {
                     span.brand { img src="logo.svg" alt="" width="24" height="24"; "Redoubt" }
+                    @if !tabs.is_empty() {
+                        nav.groups aria-label="Groups" {
+                            @for tab in tabs {
+                                a href=(tab.link(view)) title=(tab.word) aria-current=[tab.is_shown.then_some("true")] {
+                                    (tab.tone) (tab.name)
+                                }
+                            }
+                        }
+                    }
                     span.name { (name) }
                     nav aria-label="Pages" {
                         a href="./" aria-current=[is_overview.then_some("page")] { "Overview" }

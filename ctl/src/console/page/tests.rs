@@ -39,7 +39,7 @@ fn board(deployment: Deployment) -> Board {
 }
 
 fn page(name: &str, board: &Board) -> String {
-    let page = draw(board, &View::default()).into_string();
+    let page = draw(board, &View::default(), &[]).into_string();
     if let Ok(folder) = std::env::var("REDOUBT_CONSOLE_PAGES") {
         std::fs::write(format!("{folder}/{name}.html"), &page).unwrap();
     }
@@ -127,7 +127,7 @@ fn a_survey_that_fails_takes_the_old_one_off_the_page() {
 #[test]
 fn a_link_leads_to_its_view_whatever_the_members_name() {
     let view = View { is_recent: true, ..View::of_member(&"[::1]:1&history#\"ü") };
-    assert_eq!(View::parse(&view.link()[1..]), view);
+    assert_eq!(View::parse(&view.link()[1..], false), view);
 }
 
 #[test]

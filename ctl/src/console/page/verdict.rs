@@ -7,14 +7,13 @@ use redoubt_admin::deployment::maintenance::span;
 use super::parts::{Tone, command, counted, fact, number, prose};
 use crate::console::board::{Board, Host};
 use crate::verbs::monitoring::history::possible_loss;
-use crate::verbs::monitoring::status::other_masters;
 
 /// The causes that are shown without a click, so that the map stays in sight.
 const UNFOLDED: usize = 2;
 
 pub struct Verdict<'a> {
     board: &'a Board,
-    tone: Tone,
+    pub tone: Tone,
     /// The state in a word or three.
     pub word: &'static str,
     /// The rest of the sentence.
@@ -82,7 +81,7 @@ impl ToHtml for Verdict<'_> {
                     @if is_refused {
                         p { (Tone::Note) " The console logs in as it did at its start. If a password has changed, restart the console." }
                     }
-                    @for note in losses.chain(deployment.skipped_checks()).chain(other_masters(deployment)) {
+                    @for note in losses.chain(deployment.skipped_checks()).chain(board.picture.left_out.clone()) {
                         p { (Tone::Note) " " (prose(note.trim_start_matches("*** "))) }
                     }
                 }

@@ -7,6 +7,7 @@ pub mod touched;
 use std::path::{Path, PathBuf};
 
 use redoubt_admin::access::Access;
+use redoubt_admin::groups;
 use redoubt_admin::{Result, error, printable_error};
 use redoubt_archive::Archive;
 use redoubt_archive::cut::{Cut, Listed, Outcome, Refusal};
@@ -48,7 +49,7 @@ impl Location {
                     "--archive takes no URL here. Name the {FILE} with the URL and the secret, or the folder of `init`."
                 ));
             }
-            Some(file) if !file.is_dir() => return Settings::load(file),
+            Some(file) if !groups::split(file).0.is_dir() => return Settings::load(file),
             Some(folder) if folder.join(FILE).exists() => Some(folder.join(FILE)),
             Some(folder) if folder.join(MARKER).exists() => {
                 return Err(error!(
@@ -56,8 +57,10 @@ impl Location {
                     folder.display()
                 ));
             }
-            named => {
-                Access::load(named.as_deref().or(ctl.options.config.as_deref()))?.file.map(|it| beside(&it))
+            Some(folder) => Access::load(Some(&groups::file_of(folder)?))?.file.map(|it| beside(&it)),
+            None => {
+                ctl.demand_group()?;
+                Access::load(ctl.options.config.as_deref())?.file.map(|it| beside(&it))
             }
         };
         load_found(file)
@@ -86,6 +89,7 @@ impl Location {
         options
             .iter()
             .filter_map(|(name, path)| Some(format!(" --{name} {}", word(path.as_ref()?))))
+            .chain(ctl.group_among_several().map(|name| format!(" --group {}", word(&name.into()))))
             .collect()
     }
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use redoubt_admin::Result;
 use redoubt_admin::deployment::replica::Flaw;
-use redoubt_admin::deployment::{Absence, Deployment};
+use redoubt_admin::deployment::{Absence, Deployment, Node};
 use redoubt_admin::options::{Target, no_url};
 use redoubt_admin::terminal::{joined, printable};
 use redoubt_admin::transfer::backup::room::Room;
@@ -16,6 +16,7 @@ use redoubt_admin::transfer::backup::take::{Order, take};
 use redoubt_admin::transfer::backup::{Entry, Summary};
 
 use crate::ctl::Ctl;
+use crate::folder::cache;
 use crate::table::size;
 use crate::transfer::series::{self, Series};
 
@@ -43,7 +44,13 @@ pub struct Arguments {
 }
 
 pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
-    let (deployment, folder) = (ctl.survey()?, &args.folder);
+    let (deployment, folder) =
+        (ctl.survey()?, &ctl.group.iter().fold(args.folder.clone(), |it, name| it.join(name)));
+    let is_cache = |master: &Node| cache::is_cache(|name| master.config.as_ref()?.get(name).cloned());
+    if ctl.covers_all && deployment.masters().all(is_cache) {
+        ctl.out.say("A cache gets a backup only if --group names it.");
+        return Ok(());
+    }
     demand_all_data(&deployment)?;
     ctl.demand_finished(&deployment)?;
     let table = Entry::all_of(&deployment);

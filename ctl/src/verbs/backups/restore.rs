@@ -35,6 +35,7 @@ use crate::transfer::archive::touched::Touched;
 use crate::transfer::archive::{Location, Moment};
 use crate::transfer::filter::Filter;
 use crate::transfer::origin::{Origin, warn_of_clocks};
+use crate::transfer::series::part_of_group;
 use crate::transfer::series::{BEFORE_RESTORE, Series, before_restores};
 use crate::transfer::slots;
 use crate::verbs::backups::backup::{self, PAUSE_MS};
@@ -118,7 +119,7 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
     let here = std::env::current_dir().unwrap_or_else(|_| ".".into());
     let beside = if args.source.is_some() { origin.path.parent().unwrap_or(Path::new("/")) } else { &here };
     let backups = (!args.no_backup && !args.merge).then(|| args.backup_to.as_deref().unwrap_or(beside));
-    if !ctl.agree_to(&plan(&planned, &origin, &contents, backups, args))? {
+    if !ctl.agree_to(&plan(ctl, &planned, &origin, &contents, backups, args))? {
         return Ok(());
     }
     let (mut saved, older) = (None, backups.map(before_restores).unwrap_or_default());
@@ -168,7 +169,7 @@ fn examine(ctl: &Ctl, deployment: &Deployment, args: &Arguments) -> Result<(Orig
     }
     let wanted = args.wanted_slots();
     let mut origin = match &args.source {
-        Some(source) => Origin::open(ctl, source)?,
+        Some(source) => Origin::open(ctl, &part_of_group(ctl, source)?)?,
         None => Origin::of_archive(ctl, &args.location, &args.moment, wanted.clone(), args.touched())?,
     };
     origin.demand_at_rest(deployment)?;
@@ -323,6 +324,7 @@ fn refuses_commands(ctl: &Ctl, link: &Link, contents: &Contents, args: &Argument
 }
 
 fn plan(
+    ctl: &Ctl,
     deployment: &Deployment,
     origin: &Origin,
     contents: &Contents,
@@ -331,7 +333,9 @@ fn plan(
 ) -> Vec<String> {
     let held: u64 = deployment.masters().map(Node::keys).sum();
     let mut masters = printable(&joined(serving(deployment).map(|master| &master.member), ", "));
-    if deployment.has_further_groups() {
+    if let Some(name) = ctl.group_among_several() {
+        masters += &format!(", in the group {}", printable(name));
+    } else if deployment.has_further_groups() {
         masters += &format!(", the master of {}", printable(&deployment.name));
     }
     let what = format!("{} keys and {} function libraries", contents.keys(), contents.libraries.len());

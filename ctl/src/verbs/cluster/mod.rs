@@ -32,6 +32,7 @@ mod survey;
 mod transfer;
 mod verdict;
 
+use std::path::PathBuf;
 use std::process::ExitCode;
 
 pub use args::{AFTER_HELP, Verb, flag_each_weight};
@@ -41,7 +42,7 @@ use redoubt_admin::access::Access;
 use redoubt_admin::deployment::lease::Lease;
 use redoubt_admin::deployment::survey::Entry;
 use redoubt_admin::options::Options;
-use redoubt_admin::{Admin, Result};
+use redoubt_admin::{Admin, Result, groups};
 
 /// The words with which `REDISCLI_CLUSTER_YES` does not answer questions.
 const FALSE_WORDS: [&str; 7] = ["", "0", "n", "no", "f", "false", "off"];
@@ -53,11 +54,25 @@ pub fn run(verb: Verb, mut options: Options) -> ExitCode {
     options.yes |= !FALSE_WORDS.contains(&variable.to_lowercase().as_str());
     let mut admin = Admin::new(&options);
     admin.out.record("dry_run", options.dry_run);
-    let result = Access::load(options.config.as_deref())
+    let result = file_of_cluster(&options)
+        .and_then(|file| Access::load(file.as_deref()))
         .and_then(|access| admin.enter(access.with_options(&options, None)?, options.askpass))
         .and_then(|()| lease_for(&admin, &verb))
         .and_then(|_lease| verb.run(&admin));
     admin.out.finish_like_redis_cli(result)
+}
+
+/// The file with the logins. Among several groups it is that of the one that is named, or else of the only cluster.
+fn file_of_cluster(options: &Options) -> Result<Option<PathBuf>> {
+    let (config, mut all) = (options.config.as_deref(), groups::around(options.config.as_deref())?);
+    if all.is_empty() {
+        return groups::demand_only(config, options.group.as_deref()).map(|()| options.config.clone());
+    }
+    let name = options.group.as_deref().or(config.and_then(groups::owner_of));
+    if name.is_none() && all.iter().any(|group| group.is_cluster) {
+        all.retain(|group| group.is_cluster);
+    }
+    Ok(Some(groups::choose(&all, name, "with --group")?.file.clone()))
 }
 
 /// The cluster's lease, if the verb changes the cluster. A cluster that cannot be surveyed is left to the verb, which says why.

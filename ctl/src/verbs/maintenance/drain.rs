@@ -15,7 +15,7 @@ use redoubt_admin::{Error, Result, printable_error};
 use super::handover::{self, Choice};
 use super::set_and_keep;
 use crate::ctl::Ctl;
-use crate::verbs::monitoring::{can_stop, status};
+use crate::verbs::monitoring::can_stop;
 
 /// The time for the other members to recover from the handovers, before the host is said not to be free to stop.
 const TIME_TO_SETTLE: Duration = Duration::from_secs(20);
@@ -73,9 +73,13 @@ pub fn drain(ctl: &Ctl, host: &str) -> Result {
     ctl.kept_links.during(|| handover::hand_over_all(ctl, &successors, Choice::Free))?;
     handover::lower_sets(ctl, &deployment)?;
     ctl.survey_until(|now| what_remains(now, host))?;
-    demand_no_other_master(ctl, &deployment, &nodes, host)?;
-    ctl.out
-        .say(format_args!("[OK] {host} has no master. `redoubtctl undrain {host}` lets it have some again."));
+    if !ctl.covers_all || ctl.has_unknown_masters(&deployment) {
+        demand_no_other_master(ctl, &deployment, &nodes, host)?;
+    }
+    ctl.out.say(match ctl.group_among_several() {
+        Some(name) => printable(&format!("{host} has no master of the group {name}.")),
+        None => success(host),
+    });
     let mut obstacle = None;
     // A timeout leaves the last obstacle as the answer.
     let _ = ctl.wait_at_most(TIME_TO_SETTLE, || {
@@ -89,11 +93,15 @@ pub fn drain(ctl: &Ctl, host: &str) -> Result {
         obstacle = can_stop::obstacle_of_drains(&now, &now.named(host)?);
     }
     ctl.out.record("can_stop", obstacle.is_none());
-    if let Some(note) = status::other_masters(&deployment) {
+    if let Some(note) = ctl.left_out(&deployment) {
         ctl.out.say(note);
     }
     let Some(why) = obstacle else { return Ok(()) };
     Err(Error::no(format_args!("{host} must not stop yet. {}", printable(&why))))
+}
+
+pub fn success(host: &str) -> String {
+    format!("[OK] {host} has no master. `redoubtctl undrain {host}` lets it have some again.")
 }
 
 pub fn undrain(ctl: &Ctl, host: &str) -> Result {
@@ -119,6 +127,9 @@ fn demand_no_other_master(ctl: &Ctl, deployment: &Deployment, nodes: &[&Node], h
         return Ok(());
     }
     let link = ctl.connect_sentinel(&sentinel.member.address)?;
+    let is_covered = |name: &String| {
+        *name == deployment.name || (ctl.covers_all && ctl.groups.iter().any(|group| group.name == *name))
+    };
     let mut names = Vec::new();
     for mut master in records(&link.call("SENTINEL MASTERS")?) {
         let Some(address) = address_in(&master) else { continue };
@@ -126,7 +137,7 @@ fn demand_no_other_master(ctl: &Ctl, deployment: &Deployment, nodes: &[&Node], h
             .iter()
             .any(|node| node.member.address.host == address.host || node.member.host == address.host)
         {
-            names.extend(master.remove("name").filter(|name| *name != deployment.name));
+            names.extend(master.remove("name").filter(|name| !is_covered(name)));
         }
     }
     let Some(first) = names.first() else { return Ok(()) };

@@ -37,10 +37,11 @@ pub struct Arguments {
     command: Template,
     /// Leave out the members that were started after this time, in seconds since 1970: goes on with an interrupted run
     #[arg(long, value_name = "TIME")]
-    since: Option<u64>,
+    pub since: Option<u64>,
 }
 
-pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
+/// `began` is the time from which starts count. It is kept for the next group, which has the same Sentinels.
+pub fn run(ctl: &Ctl, args: &Arguments, began: &mut Option<u64>) -> Result {
     // A wrong address fails at once. Only a deployment that was found is waited for.
     if ctl.survey()?.trouble().is_some() {
         until_whole(ctl, &[], |_| None)
@@ -51,7 +52,7 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
     super::releases::demand_recent(&deployment)?;
     let commands = commands(&deployment, &args.command)?;
     let mut due = in_order(&deployment);
-    due.retain(|member| args.since.is_none_or(|since| !has_started_since(member, since, surveyed_at)));
+    due.retain(|member| began.is_none_or(|since| !has_started_since(member, since, surveyed_at)));
     let line = |member: &&Member| {
         Ok(format!("{}: {}", check(&deployment, member)?, command::shown(&commands[&member.address])))
     };
@@ -59,7 +60,7 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
     if !due.is_empty() && !ctl.agree_to(&lines)? {
         return Ok(());
     }
-    let since = args.since.unwrap_or_else(|| unix_ms() / 1000 + 1);
+    let since = *began.get_or_insert_with(|| unix_ms() / 1000 + 1);
     let go_on = format!("To go on after an interruption, run this again with --since {since}.");
     ctl.out.record("since", since);
     ctl.out.say(&go_on);
@@ -82,10 +83,10 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
     ctl.out.record("full_syncs", full_syncs);
     outcome?;
     ctl.out.say(format_args!("[OK] Members restarted: {}. The deployment is healthy.", restarted.len()));
-    if deployment.has_further_groups() {
+    if ctl.left_out(&deployment).is_some() {
         ctl.out.say(format_args!(
             "*** Only the nodes of {} were restarted. For each other master, run this with its --master-name and --since {since}.",
-            printable(&deployment.name)
+            printable(ctl.group.as_ref().unwrap_or(&deployment.name))
         ));
     }
     Ok(())

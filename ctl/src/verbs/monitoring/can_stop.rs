@@ -16,7 +16,7 @@ pub struct Arguments {
     pub target: Target,
     /// A host, a zone, a site, or HOST:PORT for one member
     #[arg(value_name = "HOST", value_parser = no_url::<String>)]
-    host: String,
+    pub host: String,
 }
 
 pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
@@ -39,8 +39,11 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
         let fix = standby.map(|site| format!(" Run `redoubtctl switch-site {site}` first."));
         return Err(Error::no(format_args!("{host} must not stop now. {why}{}", fix.unwrap_or_default())));
     }
-    ctl.out.say(format_args!("[OK] {host} may stop."));
-    if let Some(note) = super::status::other_masters(&deployment) {
+    ctl.out.say(match ctl.covers_all {
+        true => format!("This group can do without {host}."),
+        false => format!("[OK] {host} may stop."),
+    });
+    if let Some(note) = ctl.left_out(&deployment) {
         ctl.out.say(note);
     }
     let masters = deployment.masters().map(|master| &master.member);

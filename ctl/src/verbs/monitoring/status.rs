@@ -28,15 +28,11 @@ pub struct Arguments {
     strict: bool,
     /// Check again every two seconds, until interrupted; with --json, print one line each time
     #[arg(long, conflicts_with = "strict")]
-    watch: bool,
+    pub watch: bool,
 }
 
 pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
-    let deployment = ctl.inspected()?;
-    if args.watch {
-        return watch(ctl, deployment);
-    }
-    report(ctl, deployment, args.strict)
+    report(ctl, ctl.inspected()?, args.strict)
 }
 
 /// Prints the state of a deployment, and fails on an outage.
@@ -45,7 +41,7 @@ pub fn report(ctl: &Ctl, deployment: Deployment, is_strict: bool) -> Result {
     if ctl.out.is_json() {
         as_json(&deployment, &findings).into_iter().for_each(|(name, value)| ctl.out.record(name, value));
     } else {
-        as_text(&deployment, &findings, ctl.options.verbose).lines().for_each(|line| ctl.out.say(line));
+        as_text(ctl, &deployment, &findings, ctl.options.verbose).lines().for_each(|line| ctl.out.say(line));
     }
     let losses = possible_losses(ctl, &deployment);
     losses.iter().for_each(|loss| ctl.out.say(wrapped("***", loss)));
@@ -63,20 +59,34 @@ pub fn report(ctl: &Ctl, deployment: Deployment, is_strict: bool) -> Result {
     }
 }
 
-/// Shows one survey after the other, until nobody reads them.
-fn watch(ctl: &Ctl, first: Deployment) -> Result {
-    let mut surveyed: Result<Deployment> = Ok(first);
+/// Shows one survey of these groups after the other, until nobody reads them.
+pub fn watch(groups: &[Ctl]) -> Result {
+    let is_json = groups[0].out.is_json();
+    let mut surveys = Vec::from_iter(groups.iter().map(Ctl::inspected));
+    if surveys.iter().all(Result::is_err) {
+        return surveys.remove(0).map(drop);
+    }
     loop {
-        let text =
-            match (surveyed.map(|deployment| (ctl.findings(&deployment), deployment)), ctl.out.is_json()) {
-                (Ok((findings, deployment)), true) => {
-                    Value::from_iter(as_json(&deployment, &findings)).to_string()
-                }
-                (Ok((findings, deployment)), false) => as_text(&deployment, &findings, ctl.options.verbose),
-                (Err(error), true) => json!({"error": error.to_string()}).to_string(),
-                (Err(error), false) => format!("[ERR] {}\n", printable(&error)),
+        let (mut text, mut object) = (String::new(), json!({}));
+        for (ctl, surveyed) in groups.iter().zip(surveys) {
+            let (own_text, own_object) = match surveyed.map(|it| (ctl.findings(&it), it)) {
+                Ok((findings, deployment)) => (
+                    as_text(ctl, &deployment, &findings, ctl.options.verbose),
+                    Value::from_iter(as_json(&deployment, &findings)),
+                ),
+                Err(error) => (format!("[ERR] {}\n", printable(&error)), json!({"error": error.to_string()})),
             };
-        if !ctl.out.is_json() && std::io::stdout().is_terminal() {
+            match ctl.group.as_ref().filter(|_| ctl.covers_all) {
+                Some(name) => {
+                    text += &format!(">>> The group {}\n{own_text}", printable(name));
+                    object["groups"][name] = own_object;
+                }
+                None => (text, object) = (own_text, own_object),
+            }
+        }
+        if is_json {
+            text = object.to_string();
+        } else if std::io::stdout().is_terminal() {
             // If the screen cannot be cleared, the surveys follow each other on it.
             drop(console::Term::stdout().clear_screen());
         }
@@ -84,7 +94,7 @@ fn watch(ctl: &Ctl, first: Deployment) -> Result {
             return Ok(());
         }
         std::thread::sleep(WATCH_PAUSE);
-        surveyed = ctl.inspected();
+        surveys = groups.iter().map(Ctl::inspected).collect();
     }
 }
 
@@ -121,7 +131,7 @@ pub fn state(deployment: &Deployment, node: &Node) -> &'static str {
     }
 }
 
-pub fn as_text(deployment: &Deployment, findings: &[Finding], in_full: bool) -> String {
+pub fn as_text(ctl: &Ctl, deployment: &Deployment, findings: &[Finding], in_full: bool) -> String {
     let mut lines = vec![match deployment.mode {
         Mode::Sentinel => format!(">>> Master {} under Sentinels", printable(&deployment.name)),
         Mode::Cluster => format!(">>> Cluster of {} nodes", deployment.nodes.len()),
@@ -165,15 +175,8 @@ pub fn as_text(deployment: &Deployment, findings: &[Finding], in_full: bool) -> 
         lines.push("Replication is asynchronous, so a failover can lose the latest writes.".into());
     }
     lines.extend(deployment.skipped_checks().iter().map(|note| wrapped("***", note)));
-    lines.extend(other_masters(deployment));
+    lines.extend(ctl.left_out(deployment));
     lines.join("\n") + "\n"
-}
-
-/// A note that the Sentinels watch further masters, about which the survey says nothing.
-pub fn other_masters(deployment: &Deployment) -> Option<String> {
-    let counts = deployment.sentinels.iter().filter_map(|one| one.member.info.sentinel_masters);
-    let (count, name) = (counts.max().filter(|count| *count > 1)?, printable(&deployment.name));
-    Some(format!("*** The Sentinels watch {count} masters, and only {name} was checked: see --master-name."))
 }
 
 fn node_row(deployment: &Deployment, node: &Node) -> Vec<String> {

@@ -57,7 +57,7 @@ pub(super) fn judge(deployment: &Deployment, found: &mut Found) {
     for node in deployment.serving().filter(|node| node.acts_as_master()) {
         let (master, info) = (&node.member, &node.member.info);
         let journal = format!(
-            "See `journalctl -u redoubt-archive` on {}, or the log of the archiver's pod.",
+            "See `journalctl -u 'redoubt-archive*'` on {}, or the log of the archiver's pod.",
             master.host
         );
         if node.setting("repl-stamps") == "no" {

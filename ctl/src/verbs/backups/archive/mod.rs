@@ -87,6 +87,13 @@ impl Period {
 }
 
 pub fn run(ctl: &mut Ctl, Arguments { verb, location }: &Arguments) -> Result {
+    // The service of the first group names it by its file alone.
+    let is_of_service = matches!(verb, Verb::Create | Verb::Run(_)) && ctl.lacks_group();
+    if let Some(first) =
+        ctl.groups.first().filter(|it| is_of_service && ctl.options.config.as_ref() == Some(&it.file))
+    {
+        ctl.choose(&first.clone());
+    }
     if let Some(name) = &ctl.options.master_name {
         location.demand_archive_of(ctl, name)?;
     }

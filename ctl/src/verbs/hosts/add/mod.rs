@@ -64,11 +64,16 @@ pub fn run(ctl: &Ctl, name: &str, as_shard: bool, leaving: &[String]) -> Result 
     Ok(())
 }
 
+/// Whether a word names one program, and not a host.
+pub fn has_port(name: &str) -> bool {
+    let bare = name.trim_matches(['[', ']']);
+    bare.contains(':') && bare.parse::<IpAddr>().is_err()
+}
+
 /// The programs at `name`: the one at its port, or those on the ports that members use.
 fn find(ctl: &Ctl, deployment: &Deployment, name: &str) -> Result<Vec<Newcomer>> {
     let bare = name.trim_matches(['[', ']']);
-    let has_port = bare.contains(':') && bare.parse::<IpAddr>().is_err();
-    let addresses: BTreeSet<Address> = match has_port {
+    let addresses: BTreeSet<Address> = match has_port(name) {
         true => [name.parse()?].into(),
         false => {
             let ports = deployment.members().map(|member| member.address.port).filter(|port| *port != 0);

@@ -22,7 +22,7 @@ use std::time::Duration;
 
 use redoubt_admin::link::Address;
 use redoubt_admin::terminal::joined;
-use redoubt_admin::{Error, Result, error};
+use redoubt_admin::{Error, Result, error, groups};
 use redoubt_wire::directives::{self, Directive};
 
 use crate::ctl::side_by_side;
@@ -100,7 +100,7 @@ impl<'a> Guarded<'a> {
 
     /// Whether most voters run, and for a node also another node.
     fn others_run(&self, listens: impl Fn(&Address) -> bool + Sync) -> bool {
-        let ctl = settings(&directives::load(&self.etc.join(CTL)).unwrap_or_default());
+        let ctl = self.ctl();
         let listed = ctl.get("address").into_iter().flat_map(|line| &line.words);
         let voters: Vec<Address> = listed.filter_map(|word| word.parse().ok()).collect();
         let running = |all: &[Address]| side_by_side(all, 256, &listens).into_iter().filter(|it| *it).count();
@@ -114,6 +114,22 @@ impl<'a> Guarded<'a> {
             // In a cluster, the voters are the nodes.
             _ => true,
         }
+    }
+
+    /// A `redoubtctl.conf` that lists this member's voters. All groups under Sentinels have the same.
+    fn ctl(&self) -> Settings {
+        let (first, port) = (self.etc.join(CTL), files::port_of(&format!("{}.conf", self.name)));
+        let load = |file: &Path| settings(&directives::load(file).unwrap_or_default());
+        let mut found = None;
+        for group in groups::around(Some(&first)).unwrap_or_default() {
+            let file = load(&group.file);
+            if !group.is_cluster {
+                found = Some(file);
+            } else if port.is_some_and(|port| files::ports_listed(&file).contains(&port)) {
+                return file;
+            }
+        }
+        found.unwrap_or_else(|| load(&first))
     }
 
     fn note(&self) -> Result {

@@ -7,11 +7,11 @@ use redoubt_net::tls::{Certificates, Purpose, Settings};
 
 use crate::ctl::Ctl;
 use crate::folder::Folder;
-use crate::folder::files::{APPLICATION, CA_CERTIFICATE, roots_in};
+use crate::folder::files::{CA_CERTIFICATE, roots_in};
 
 /// Fails unless each of these members that answers admits an application with the folder's files.
 pub fn demand_entry<'a>(ctl: &Ctl, folder: &Folder, members: impl Iterator<Item = &'a Member>) -> Result {
-    let path = folder.path.join(APPLICATION);
+    let path = folder.application_path();
     if !has_login(folder) {
         return Ok(());
     }
@@ -40,7 +40,7 @@ pub fn login_file(folder: &Folder) -> Option<&'static str> {
 }
 
 fn connect<'a>(ctl: &Ctl, folder: &Folder, members: impl Iterator<Item = &'a Member>) -> Result {
-    let (blueprint, path) = (&folder.blueprint, folder.path.join(APPLICATION));
+    let (blueprint, path) = (&folder.blueprint, folder.application_path());
     let mut settings = Settings {
         ca_cert_file: Some(path.join(CA_CERTIFICATE)),
         auto_reload_interval_secs: 0,

@@ -10,6 +10,13 @@ use crate::folder::archive;
 use crate::folder::files::{self, ARCHIVE, Files};
 
 impl Site {
+    /// A list whose calls concern this group's archiver.
+    pub fn calls(&self) -> Calls {
+        let mut calls = Calls::default();
+        self.folder.lens().folder.iter().for_each(|name| calls.add("for_group", &[name]));
+        calls
+    }
+
     fn archive_of(&self, machine: &Machine) -> Option<String> {
         archive::url_in(self.wanted(machine))
     }
@@ -80,16 +87,15 @@ impl Run<'_> {
     }
 
     pub fn start_archiver(&self, machine: &Machine, url: &str) -> Result {
-        let now = Facts::of(self.ssh, &machine.host.name, &[])?;
-        self.perform(machine, start(&now, url, self.site.creates(machine, url))?)
+        let now = Facts::of_group(self.ssh, &self.site.folder, &machine.host, &[])?;
+        self.perform(machine, start(self.site.calls(), &now, url, self.site.creates(machine, url))?)
     }
 }
 
 /// The calls that check the archive, and leave a host with an archiver for it.
-fn start(now: &Facts, url: &str, creates: bool) -> Result<Calls> {
+fn start(mut calls: Calls, now: &Facts, url: &str, creates: bool) -> Result<Calls> {
     let drop_in =
         archive::drop_in(url).map_err(|why| error!("The `url` in {ARCHIVE} cannot be used: {why}."))?;
-    let mut calls = Calls::default();
     if let Some(folder) = archive::folder_of(url) {
         if creates {
             calls.add("make_archive_folder", &[folder]);
@@ -104,7 +110,7 @@ fn start(now: &Facts, url: &str, creates: bool) -> Result<Calls> {
     if !now.runs_installed_archiver || now.archive_drop_in != drop_in.trim() {
         calls.add_with_file("restart_archiver", &drop_in, &[]);
     }
-    calls.add("control", &["enable", "redoubt-archive"]);
+    calls.add("enable_archiver", &[]);
     Ok(calls)
 }
 
@@ -120,7 +126,10 @@ mod tests {
         {
             let archive_drop_in = archive::drop_in("file:///a").unwrap().trim().into();
             let now = Facts { runs_installed_archiver, archive_drop_in, ..Facts::default() };
-            assert_eq!(start(&now, url, false).unwrap().text.contains("restart_archiver"), restarts);
+            assert_eq!(
+                start(Calls::default(), &now, url, false).unwrap().text.contains("restart_archiver"),
+                restarts
+            );
         }
     }
 

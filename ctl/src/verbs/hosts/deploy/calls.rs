@@ -12,6 +12,7 @@ pub const FUNCTIONS: &str = concat!(
     include_str!("host.sh"),
     include_str!("files.sh"),
     include_str!("trial.sh"),
+    include_str!("adoption/host.sh"),
     include_str!("packages.sh"),
     include_str!("deb.sh"),
     include_str!("rpm.sh")
@@ -53,7 +54,10 @@ impl Calls {
 /// A file's name, mode and owner. Its group is `redoubt`, which includes the agent. The agent must not read the members'
 /// passwords, and the members must not change what the agent or root trusts.
 pub fn with_rights(name: &str) -> [&str; 3] {
-    let is_shared = name.starts_with("tls/") || name.starts_with("vip-") || [CTL, ARCHIVE].contains(&name);
+    let is_shared = name.starts_with("tls/")
+        || name.starts_with("vip-")
+        || name.starts_with("groups/")
+        || [CTL, ARCHIVE].contains(&name);
     if is_shared { [name, "640", "root"] } else { [name, "600", "redoubt"] }
 }
 

@@ -163,7 +163,7 @@ impl Site {
         self.leaving.iter().filter(|it| it.may_have_data).map(obstacle).collect()
     }
 
-    fn lack_of_programs(&self, facts: &Facts) -> Option<String> {
+    pub fn lack_of_programs(&self, facts: &Facts) -> Option<String> {
         match &self.packages {
             _ if is_too_old(&facts.version) && !facts.is_blank() => {
                 Some(format!("has release {}. {UPGRADE_FIRST}", facts.version))
@@ -231,17 +231,20 @@ impl Site {
     }
 
     /// A limit that a host has already, or a lower one, holds up no change.
-    fn lack_of_memory(&self, machine: &Machine) -> Option<String> {
-        let (wanted, facts) = (self.wanted(machine), &machine.facts);
+    pub fn lack_of_memory(&self, machine: &Machine) -> Option<String> {
+        let (whole, facts) = (self.folder.whole(), &machine.facts);
+        let wanted = &whole[&machine.host.name];
         let limit_in = |own: &Files| {
             let nodes =
                 files::ports_in(wanted).into_iter().map(|port| includes::settings(own, &files::node(port)));
             nodes.filter_map(|file| memory(file.value("maxmemory")?.as_bytes())).fold(0, u64::saturating_add)
         };
-        let (needed, present) = (limit_in(wanted), if facts.is_blank() { 0 } else { limit_in(&facts.files) });
+        let present = if self.folder.lens().is_clear() { &facts.files } else { &facts.whole };
+        let (needed, present) = (limit_in(wanted), if facts.is_blank() { 0 } else { limit_in(present) });
+        let group = if self.folder.groups.are_several() { " --group NAME" } else { "" };
         (needed > facts.memory_bytes.max(present)).then(|| {
             format!(
-                "has {} of memory, and its nodes may take {}. Lower `maxmemory`, as with `init --change FOLDER --memory SIZE`.",
+                "has {} of memory, and its nodes may take {}. Lower `maxmemory`, as with `init --change FOLDER{group} --memory SIZE`.",
                 size(facts.memory_bytes),
                 size(needed)
             )
@@ -253,7 +256,10 @@ impl Site {
         let (blueprint, facts, mut all) = (&self.folder.blueprint, &machine.facts, Vec::new());
         let ports =
             blueprint.member_ports(&machine.host).into_iter().chain(blueprint.http_ports(&machine.host));
-        let taken = joined(ports.filter(|port| facts.listening.contains(port)), ", ");
+        let taken = joined(
+            ports.filter(|port| facts.listening.contains(port) && !facts.shared_ports.contains(port)),
+            ", ",
+        );
         if !taken.is_empty() {
             all.push(format!(
                 "has another program on port {taken}. Choose other ports with `init`. Or stop it and keep it from starting \

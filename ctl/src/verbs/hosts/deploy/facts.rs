@@ -46,6 +46,8 @@ pub struct Facts {
     pub has_agent_on_trial: bool,
     /// A node has had data here at some start.
     pub had_data: bool,
+    /// The files of the members that have had data.
+    pub noted: Vec<String>,
     pub has_data: bool,
     /// `deploy` has taken the host out of a deployment, and its data are still there.
     pub is_removed: bool,
@@ -59,6 +61,12 @@ pub struct Facts {
     pub has_current_archiver: bool,
     pub archive_drop_in: String,
     pub files: Files,
+    /// The files of all groups. The other fields are narrowed to one (`neighbours.rs`).
+    pub whole: Files,
+    /// Like `running`, for the units that only other groups use so far.
+    pub others_running: BTreeMap<String, bool>,
+    /// The ports of the group on which such a unit listens already.
+    pub shared_ports: Vec<u16>,
     /// The symbolic links among the files, which are not read.
     pub links: Vec<String>,
 }
@@ -97,7 +105,10 @@ impl Facts {
                 "disk" => drop(facts.free_bytes.insert(more.into(), bytes()?)),
                 "sync-us" => facts.sync_us = value.parse().ok(),
                 "filled" => drop(facts.filled.insert(value.into())),
-                "had-data" => facts.had_data = true,
+                "had-data" => {
+                    facts.had_data = true;
+                    facts.noted.push(value.into());
+                }
                 "agent-on-trial" => facts.has_agent_on_trial = true,
                 "on-trial" => facts.is_on_trial = true,
                 "networks" => facts.networks = value.lines().filter_map(Network::parse).collect(),

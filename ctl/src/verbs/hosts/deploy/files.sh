@@ -9,7 +9,7 @@ place() {
     id redoubt &>/dev/null || owner=root group=root
     if [[ $2 = */* ]]; then
         [[ ! -L $part && (! -e $part || -O $part) ]] || fail "$part has to be a folder of root."
-        install -d -m 750 -g $group "$etc/${2%/*}"
+        install -d -m 750 -g $group "$part" "$etc/${2%/*}"
     fi
     new=$(mktemp -d "$etc/.new.XXXXXX")
     if ! { install -m "$3" -o "$owner" -g $group "$1" "$new/file" && sync "$new/file" && mv -fT "$new/file" "$etc/$2"; }; then

@@ -5,8 +5,14 @@
 # The other scripts of this folder are sent with it. They collect facts and make calls, and the tool decides (`calls.rs`).
 export LC_ALL=C PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin
 etc=/etc/redoubt lib=/var/lib/redoubt spool=/run
-archive_drop_in=/etc/systemd/system/redoubt-archive.service.d/store.conf
+archiver=redoubt-archive archive_drop_in=/etc/systemd/system/redoubt-archive.service.d/store.conf ctl=redoubtctl.conf
 umask 077
+
+# for_group NAME: the following calls concern the archiver of a further group.
+for_group() {
+    archiver=redoubt-archive@$1 ctl=groups/$1/redoubtctl.conf
+    archive_drop_in=/etc/systemd/system/$archiver.service.d/store.conf
+}
 
 # run 'SIZE...' ACTION ARGUMENT...: receives the files as $work/0, $work/1 and so on, and takes the action.
 run() {
@@ -100,7 +106,7 @@ sync_us() (
         echo $((($(date +%s%N) - began) / 50000))
 )
 
-# facts ADDRESS/PORT... /FOLDER...: describes the host and these folders, and names those of the ports that are silent.
+# facts [group=NAME] ADDRESS/PORT... /FOLDER...: describes the host and these folders, and names those of the ports that are silent.
 facts() {
     local file unit program peer folder folders=()
     # The user's login scripts may have printed something before.
@@ -109,6 +115,7 @@ facts() {
     # A run that was killed may have left its listener.
     stop_listening
     for peer; do
+        if [[ $peer = group=* ]]; then for_group "${peer#*=}"; continue; fi
         if [[ $peer = /* ]]; then folders+=("$peer"); continue; fi
         try_port "$peer" | grep -qv refused && fact silent "$peer" &
     done
@@ -138,7 +145,7 @@ facts() {
         fact sync-us "$(sync_us "${folder:-$lib}" 2>/dev/null)"
     fi
     [[ ! -e $lib/removed ]] || fact removed yes
-    ! compgen -G "$etc/node-*.had-data" >/dev/null || fact had-data yes
+    for file in "$etc"/node-*.had-data; do [[ ! -e $file ]] || fact had-data "$(basename "$file" .had-data)"; done
     [[ ! -d ${trial:?} && ! -e ${taken_back:?} ]] || fact on-trial yes
     [[ ! -e $trial/new/vip-hook.yaml ]] || fact agent-on-trial yes
     for unit in $(units active,reloading,activating,deactivating,failed); do
@@ -147,8 +154,8 @@ facts() {
     done
     fact backup-timer "$(systemctl is-enabled redoubt-backup.timer 2>/dev/null)"
     if [[ -e $archive_drop_in ]]; then
-        fact archive-drop-in "$(<$archive_drop_in)"
-        ! program=$(program_of redoubt-archive) || fact archiver "$program" "$(systemctl is-enabled redoubt-archive)"
+        fact archive-drop-in "$(<"$archive_drop_in")"
+        ! program=$(program_of "$archiver") || fact archiver "$program" "$(systemctl is-enabled "$archiver")"
     fi
     find $etc/ -type l -printf 'link\0%P\0\0' || true
     find $etc/ -type f -size -4096k -printf '%P\0' | while IFS= read -r -d '' file; do
@@ -162,7 +169,7 @@ facts() {
 # journals yes|no: the last lines of the services. Without `yes`, a node's are only those that systemd has written.
 journals() {
     local unit last=(journalctl -q --no-pager --no-hostname -o short-iso-precise -n 1000)
-    for unit in redoubt-{'node@*',sentinel,vip-agent,archive}.service; do
+    for unit in redoubt-{'node@*',sentinel,vip-agent,'archive*'}.service; do
         printf -- '--- %s\n' "$unit"
         if [[ $1 = no && $unit = redoubt-node* ]]; then "${last[@]}" -u "$unit" -t systemd; else "${last[@]}" -u "$unit"; fi || true
     done
@@ -206,12 +213,12 @@ make_data_folder() {
     if [[ ! -L $1 && -z $(first_data "$1") ]]; then install -d -m 750 -o redoubt -g redoubt "$1"; fi
 }
 
-# Keeps `data-guard` from holding back the members whose data are gone.
+# allow_empty FILE...: keeps `data-guard` from holding back those members whose data are gone.
 allow_empty() {
-    local note folder
-    for note in "$etc"/*.had-data; do
-        folder=$(read_file "${note##*/}" 2>/dev/null) || continue
-        if [[ $folder = /* && -z $(first_data "$folder") ]]; then rm "$note"; fi
+    local file folder
+    for file; do
+        folder=$(read_file "$file.had-data" 2>/dev/null) || continue
+        if [[ $folder = /* && -z $(first_data "$folder") ]]; then rm "$etc/$file.had-data"; fi
     done
 }
 
@@ -246,18 +253,35 @@ demand_writable() {
         fail "The user redoubt cannot write to $1. Mount the shared folder there, and give that user the same id on all hosts."
 }
 
-archive() (umask 027; as_member timeout 40 redoubtctl archive --config $etc/redoubtctl.conf "$@")
+archive() (umask 027; as_member timeout 40 redoubtctl archive --config "$etc/$ctl" "$@")
 
 create_archive() { archive create || fail "The archive could not be created."; }
 
 demand_archive() { archive run --dry-run || fail "This host does not reach the archive that all have to share."; }
 
 # restart_archiver DROP-IN
-restart_archiver() { write_drop_in "$1" $archive_drop_in; control restart redoubt-archive; }
+restart_archiver() { write_drop_in "$1" "$archive_drop_in"; control restart "$archiver"; }
+
+enable_archiver() { control enable "$archiver"; }
 
 stop_archiver() {
-    systemctl -q stop redoubt-archive 2>/dev/null || true
-    rm -f /etc/systemd/system/*.wants/redoubt-archive.service $archive_drop_in
+    systemctl -q stop "$archiver" 2>/dev/null || true
+    rm -f /etc/systemd/system/*.wants/"$archiver".service "$archive_drop_in"
+}
+
+disable() { [[ $# = 0 ]] || control disable --now "$@"; }
+
+# put_away GROUP FILE: moves a file of a removed group to where only root reads it.
+put_away() {
+    local away=$etc/.removed/$1
+    [[ -s $etc/$2 ]] || return 0
+    [[ ! -L $etc/.removed && (! -e $etc/.removed || -O $etc/.removed) ]] || fail "$etc/.removed has to be a folder of root."
+    mkdir -p "$away"
+    read_file "$2" >"$away/${2##*/}"
+    sync "$away/${2##*/}"
+    rm -f "$etc/$2" "$etc/$2.had-data"
+    # This takes the names again that the members must not have.
+    systemd-tmpfiles --create redoubt.conf || true
 }
 
 schedule_backups() { control enable --now redoubt-backup.timer; }
@@ -269,8 +293,10 @@ stop_agent() {
 }
 
 retire() {
+    local folder
     end_trial
     stop_archiver
+    for folder in "$etc"/groups/*/; do [[ ! -d $folder ]] || { for_group "$(basename "$folder")"; stop_archiver; }; done
     systemctl -q disable --now "$@" redoubt-vip-agent.socket redoubt-backup.timer
     mkdir -p $lib
     echo "redoubtctl deploy has taken this host out of its deployment." >$lib/removed

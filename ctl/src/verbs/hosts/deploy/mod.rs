@@ -3,6 +3,7 @@
 //! It asks each host for its `facts` over `ssh`, and surveys the members. `checks` and `plan` judge both without I/O, and
 //! `steps` acts. Nothing changes before all checks have passed, and no step deletes or overwrites the last copy of any data.
 
+pub mod adoption;
 mod applications;
 mod archivers;
 mod calls;
@@ -10,10 +11,13 @@ mod certificates;
 mod changes;
 mod checks;
 mod colleagues;
+mod entry;
 mod facts;
 mod fallback;
+mod groups;
 mod losses;
 mod needs;
+mod neighbours;
 mod network;
 mod news;
 mod packages;
@@ -21,6 +25,7 @@ mod plan;
 mod ports;
 pub mod rebuild;
 mod rehearsal;
+mod removal;
 pub mod report;
 mod returned;
 mod shards;
@@ -40,24 +45,22 @@ use std::net::{SocketAddr, TcpStream};
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
+use entry::{enter, enter_as_deployed};
 use facts::Facts;
 use packages::Packages;
 use plan::{Leaver, Machine, Site, Step};
-use redoubt_admin::access::Access;
 use redoubt_admin::deployment::findings::by_cause;
 use redoubt_admin::deployment::{Deployment, lease};
-use redoubt_admin::link::Address;
 use redoubt_admin::pauses::Pauses;
 use redoubt_admin::terminal::{joined, printable};
 use redoubt_admin::{Error, Result, error};
 use ssh::{Ssh, for_each};
-use tempfile::TempDir;
 
 use crate::ctl::Ctl;
 use crate::folder::blueprint::Host;
-use crate::folder::files::{self, CTL, Files, TRUSTED};
+use crate::folder::files::{self, Files, TRUSTED};
 use crate::folder::seen::Seen;
-use crate::folder::{self, Folder, SshFlag, USUAL_FOLDER};
+use crate::folder::{Folder, SshFlag, USUAL_FOLDER};
 use crate::verbs::maintenance::releases;
 use crate::verbs::maintenance::settings::dangers;
 use crate::verbs::monitoring::status;
@@ -74,6 +77,8 @@ const LASTING: [&str; 6] = [
     "virtual-ip-unproven",
 ];
 const TIME_TO_CONNECT: Duration = Duration::from_secs(5);
+const MATCHES: &str = "[OK] The hosts match the folder.";
+const GO_ON: &str = "Remove the cause, and run this again. It goes on where it has stopped.";
 
 #[derive(Debug, clap::Args)]
 pub struct Arguments {
@@ -86,6 +91,9 @@ pub struct Arguments {
     /// Take this host out of the folder and the deployment
     #[arg(long, value_name = "HOST")]
     remove: Vec<String>,
+    /// Stop this group for good, and take it out of the folder. Its data stay on the hosts
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["remove", "packages"])]
+    remove_group: Option<String>,
     #[command(flatten)]
     choices: Choices,
     #[command(flatten)]
@@ -115,69 +123,96 @@ struct Run<'a> {
     ssh: &'a Ssh,
 }
 
+/// One group's hosts and members as they were found, once all checks have passed.
+struct Checked {
+    site: Site,
+    seen: Seen,
+    deployment: Option<Deployment>,
+}
+
 pub fn run(ctl: &mut Ctl, args: &Arguments) -> Result {
     let mut ssh = Ssh::new(&args.ssh, ctl.timeout)?;
-    let (mut site, mut seen) = look(ctl, &ssh, args).map_err(Error::before_changes)?;
-    let all_files =
-        site.folder.hosts.values().chain(site.machines.iter().map(|machine| &machine.facts.files));
-    ssh.secrets = all_files.flat_map(|own| [files::secrets(own), files::stray_words(own)].concat()).collect();
-    let deployment = Run { ctl, site: &site, ssh: &ssh }.survey().map_err(Error::before_changes)?;
-    if let Some(now) = &deployment {
-        site.find_returned(&ssh, now, &args.remove);
+    let folder = Folder::read(&args.folder).map_err(|why| Error::from(why).before_changes())?;
+    if !adoption::takeover::run(ctl, &mut ssh, &folder, args)? {
+        return Ok(());
+    } else if let Some(name) = &args.remove_group {
+        return removal::run(ctl, &mut ssh, folder, name, args);
+    } else if folder.groups.are_several() {
+        return groups::run(ctl, &mut ssh, &folder, args);
     }
-    let mut run = Run { ctl, site: &site, ssh: &ssh };
-    run.judge(deployment.as_ref(), &seen, &args.choices).map_err(Error::before_changes)?;
-    run.demand_open_ports().map_err(Error::before_changes)?;
-    run.rehearse().map_err(Error::before_changes)?;
-    if !run.ctl.dry_run {
-        run.keep_proven()?;
-    }
-    let steps = site.plan(deployment.as_ref());
-    let mut lines = Vec::from_iter(steps.iter().map(|step| printable(&ssh.hide(&site.describe(step)))));
-    let drops_copies = site.may_leave_copies(&steps, &seen, deployment.as_ref());
-    lines.extend(drops_copies.then(|| shards::DROP_COPIES.into()));
+    let mut checked = Checked::find(ctl, &mut ssh, args, folder).map_err(Error::before_changes)?;
+    checked.rehearse(ctl, &ssh)?;
+    let lines = checked.lines(&ssh);
     if lines.is_empty() {
-        run.ctl.out.say("[OK] The hosts match the folder.");
-    } else if run.ctl.agree_to(&lines)? {
-        run.demand_same_files().map_err(Error::before_changes)?;
-        run.ctl.begin_steps();
-        site.save_folder()?;
-        site.note_start(&mut seen, &run.all_authorities());
-        run.remember(&seen);
-        for (at, (step, line)) in steps.iter().zip(&lines).enumerate() {
+        ctl.out.say(MATCHES);
+    }
+    if lines.is_empty() || ctl.agree_to(&lines)? {
+        checked.carry_out(ctl, &ssh)?;
+    }
+    ctl.out.record("plan", &lines);
+    checked.site.news().iter().for_each(|line| ctl.out.say(printable(line)));
+    if ctl.dry_run { Ok(()) } else { Run { ctl, site: &checked.site, ssh: &ssh }.finish() }
+}
+
+impl Checked {
+    /// Looks at the group that `folder` shows.
+    fn find(ctl: &mut Ctl, ssh: &mut Ssh, args: &Arguments, folder: Folder) -> Result<Checked> {
+        let (mut site, seen) = look(ctl, ssh, args, folder)?;
+        let in_folder = site.folder.whole();
+        let all_files = in_folder.values().chain(site.machines.iter().map(|it| &it.facts.whole));
+        ssh.secrets =
+            all_files.flat_map(|own| [files::secrets(own), files::stray_words(own)].concat()).collect();
+        let deployment = Run { ctl, site: &site, ssh }.survey()?;
+        if let Some(now) = &deployment {
+            site.find_returned(ssh, now, &args.remove);
+        }
+        Run { ctl, site: &site, ssh }.judge(deployment.as_ref(), &seen, &args.choices)?;
+        Ok(Checked { site, seen, deployment })
+    }
+
+    /// Has the hosts try what is new to them.
+    fn rehearse(&self, ctl: &mut Ctl, ssh: &Ssh) -> Result {
+        let run = Run { ctl, site: &self.site, ssh };
+        run.demand_open_ports().and_then(|()| run.rehearse()).map_err(Error::before_changes)?;
+        if run.ctl.dry_run { Ok(()) } else { run.keep_proven() }
+    }
+
+    /// The lines of the plan.
+    fn lines(&self, ssh: &Ssh) -> Vec<String> {
+        let (site, steps) = (&self.site, self.site.plan(self.deployment.as_ref()));
+        let mut lines = Vec::from_iter(steps.iter().map(|step| printable(&ssh.hide(&site.describe(step)))));
+        let drops_copies = site.may_leave_copies(&steps, &self.seen, self.deployment.as_ref());
+        lines.extend(drops_copies.then(|| shards::DROP_COPIES.into()));
+        lines
+    }
+
+    /// Takes the steps of the plan, and notes how the hosts are then.
+    fn carry_out(&mut self, ctl: &mut Ctl, ssh: &Ssh) -> Result {
+        let lines = self.lines(ssh);
+        let (site, seen) = (&self.site, &mut self.seen);
+        let (steps, mut run) = (site.plan(self.deployment.as_ref()), Run { ctl, site, ssh });
+        if !lines.is_empty() {
+            run.demand_same_files().map_err(Error::before_changes)?;
+            run.ctl.begin_steps();
+            site.save_folder()?;
+            site.note_start(seen, &run.all_authorities());
+            run.remember(seen);
+        }
+        for (at, line) in lines.iter().enumerate() {
             run.ctl.out.say(format_args!(">>> Step {} of {}: {line}", at + 1, lines.len()));
-            run.note_placement(step, &mut seen);
-            if let Err(why) = lease::check().and_then(|()| run.take(step)) {
-                let why = ssh.hide(&why.to_string());
-                return Err(error!(
-                    "{why}\nRemove the cause, and run this again. It goes on where it has stopped."
-                ));
+            if let Some(step) = steps.get(at) {
+                run.note_placement(step, seen);
+                let taken = lease::check().and_then(|()| run.take(step));
+                taken.map_err(|why| error!("{}\n{GO_ON}", ssh.hide(&why.to_string())))?;
+            } else if let Err(why) = run.drop_stale_copies(&seen.placements) {
+                run.ctl.out.warn(format!("Those files stay. {why}"));
             }
         }
-    }
-    run.ctl.out.record("plan", &lines);
-    site.news().iter().for_each(|line| run.ctl.out.say(printable(line)));
-    if run.ctl.dry_run {
-        return Ok(());
-    }
-    if drops_copies {
-        run.ctl.out.say(format_args!(">>> Step {0} of {0}: {1}", lines.len(), shards::DROP_COPIES));
-        if let Err(why) = run.drop_stale_copies(&seen.placements) {
-            run.ctl.out.warn(format!("Those files stay. {why}"));
+        if !run.ctl.dry_run {
+            run.remember(&site.seen_at_end());
         }
+        Ok(())
     }
-    run.remember(&site.seen_at_end());
-    run.conclude()?;
-    report(ctl, &site.folder)?;
-    let outdated = site.outdated_strangers();
-    if outdated.is_empty() {
-        return Ok(());
-    }
-    Err(Error::no(printable(&format!(
-        "The upgrade is not finished. These nodes are not the folder's, and still run the former program: {}. Run `redoubtctl \
-         restart --master-name NAME` for each of their masters.",
-        joined(&outdated, ", ")
-    ))))
 }
 
 /// Shows the status, after findings have had some time to pass. The work is done if all members do their part.
@@ -215,7 +250,17 @@ fn report(ctl: &Ctl, folder: &Folder) -> Result {
 
 /// Deploys a folder as the last step of another verb.
 pub fn folder(ctl: &mut Ctl, folder: PathBuf, ssh: SshFlag) -> Result {
-    run(ctl, &Arguments { folder, packages: None, remove: Vec::new(), choices: Choices::default(), ssh })
+    run(
+        ctl,
+        &Arguments {
+            folder,
+            packages: None,
+            remove: Vec::new(),
+            remove_group: None,
+            choices: Choices::default(),
+            ssh,
+        },
+    )
 }
 
 fn refuse(reasons: impl IntoIterator<Item = String>) -> Result {
@@ -223,13 +268,13 @@ fn refuse(reasons: impl IntoIterator<Item = String>) -> Result {
     if text.is_empty() { Ok(()) } else { Err(text.into()) }
 }
 
-/// Reads the folder, asks the hosts, and checks them.
-fn look(ctl: &Ctl, ssh: &Ssh, args: &Arguments) -> Result<(Site, Seen)> {
-    let mut folder = Folder::read(&args.folder)?;
-    let seen = Seen::read(&args.folder)?;
+/// Asks the hosts, and checks them.
+fn look(ctl: &Ctl, ssh: &Ssh, args: &Arguments, mut folder: Folder) -> Result<(Site, Seen)> {
+    let seen = Seen::read(&folder.record_path())?;
     let packages = args.packages.as_deref().map(Packages::find).transpose()?;
     folder.drop_hosts(&args.remove)?;
     folder.blueprint.check()?;
+    folder.check_groups()?;
     let (hosts, ports) = (folder.blueprint.hosts.clone(), |host: &Host| folder.blueprint.member_ports(host));
     ctl.out.say(printable(&format!(">>> Checking {}", joined(&hosts, ", "))));
     let peers = Vec::from_iter(
@@ -240,7 +285,7 @@ fn look(ctl: &Ctl, ssh: &Ssh, args: &Arguments) -> Result<(Site, Seen)> {
     refuse(hosts.iter().zip(from_all_hosts(tools)?).filter_map(lack))?;
     let answers = for_each(&hosts, |host| {
         let places = [peers.clone(), volumes::folders(&folder.hosts[&host.name])].concat();
-        let facts = Facts::of(ssh, &host.name, &places)?;
+        let facts = Facts::of_group(ssh, &folder, host, &places)?;
         demand_reach(host, ports(host)[0]).map(|()| Machine { host: host.clone(), facts })
     });
     let machines = from_all_hosts(answers)?;
@@ -250,7 +295,7 @@ fn look(ctl: &Ctl, ssh: &Ssh, args: &Arguments) -> Result<(Site, Seen)> {
         let is_it = |facts: &Facts| {
             checks::is_ours(&folder, facts) && files::address_in(&facts.files) == Some(host.address)
         };
-        let facts = Facts::of(ssh, &host.name, &[]).ok();
+        let facts = Facts::of_group(ssh, &folder, host, &[]).ok();
         // A machine that refuses a connection is up, and may have stopped members with data.
         let is_up = || is_new && demand_reach(host, ports(host)[0]).is_ok();
         let may_have_data = facts.as_ref().map_or_else(is_up, |it| !it.is_blank());
@@ -296,8 +341,9 @@ impl Site {
     /// Writes what has changed in memory. Files that take in other people's lines are copied first.
     fn save_folder(&self) -> Result {
         if !self.adopted.is_empty() || !self.edits.is_empty() {
-            let paths = |host| self.folder.hosts[host].keys().map(move |name| format!("{host}/{name}"));
-            self.folder.keep_copies(self.folder.hosts.keys().flat_map(paths))?;
+            let whole = self.folder.whole();
+            let paths = |host| whole[host].keys().map(move |name| format!("{host}/{name}"));
+            self.folder.keep_copies(whole.keys().flat_map(paths))?;
         }
         Ok(self.folder.save()?)
     }
@@ -390,42 +436,43 @@ impl Run<'_> {
     fn demand_same_files(&self) -> Result {
         let (site, ssh) = (self.site, self.ssh);
         let changes = for_each(&site.machines, |machine| {
-            Facts::of(ssh, &machine.host.name, &[]).map(|now| site.late_edit(machine, &now.files))
+            Facts::of_group(ssh, &site.folder, &machine.host, &[])
+                .map(|now| site.late_edit(machine, &now.files))
         });
         refuse(changes.into_iter().collect::<Result<Vec<_>>>()?.into_iter().flatten())
     }
 
     /// Saves the record. A folder that cannot be written can be deployed all the same.
     fn remember(&self, seen: &Seen) {
-        let path = &self.site.folder.path;
+        let path = &self.site.folder.record_path();
         if Seen::read(path).as_ref() != Ok(seen) && seen.save(path).is_err() {
             self.ctl.out.warn(format!(
                 "{} cannot be written, so a later run may take these changes for somebody else's.",
-                path.join(folder::seen::SEEN).display()
+                path.display()
             ));
         }
     }
 
     /// From now on, reaches the members with the folder's passwords, the certificate among `identity`, and these authorities.
     fn enter(&mut self, identity: &Files, trusted: &str) -> Result {
-        let site = self.site;
-        let mut machines = Vec::from_iter(&site.machines);
+        let mut machines = Vec::from_iter(&self.site.machines);
         machines.sort_by_key(|machine| machine.facts.running.is_empty());
-        let mut own = site.wanted(machines[0]).clone();
-        own.extend(identity.clone().into_iter().filter(|(name, _)| name.starts_with("tls/")));
-        own.insert(TRUSTED.into(), trusted.into());
-        // The files are read at once. They are gone before a kill could leave them behind.
-        let scratch =
-            TempDir::new().map_err(|why| error!("Cannot make a temporary folder: {why}. Set TMPDIR."))?;
-        folder::write(scratch.path(), &own)?;
-        let mut access = Access::load(Some(&scratch.path().join(CTL)))?;
-        let members = machines.iter().flat_map(|it| {
-            let ports = site.folder.blueprint.entry_ports(&it.host);
-            ports.into_iter().map(|port| Address { host: it.host.address.to_string(), port })
-        });
-        access.tls.reads_once = true;
-        access.addresses = members.collect();
-        access.file = Some(site.folder.path.join(&machines[0].host.name).join(CTL));
-        self.ctl.enter_with(access)
+        let hosts = Vec::from_iter(machines.iter().map(|it| it.host.clone()));
+        enter(self.ctl, &self.site.folder, &hosts, identity, trusted)
+    }
+
+    /// Ends the trials, and shows the status.
+    fn finish(&self) -> Result {
+        self.conclude()?;
+        report(self.ctl, &self.site.folder)?;
+        let outdated = self.site.outdated_strangers();
+        if outdated.is_empty() {
+            return Ok(());
+        }
+        Err(Error::no(printable(&format!(
+            "The upgrade is not finished. These nodes are not the folder's, and still run the former program: {}. Run `redoubtctl \
+             restart --master-name NAME` for each of their masters.",
+            joined(&outdated, ", ")
+        ))))
     }
 }

@@ -54,6 +54,10 @@ impl Network {
 }
 
 impl Facts {
+    pub fn has_network_of(&self, address: IpAddr) -> bool {
+        !self.interfaces_for(address).is_empty()
+    }
+
     /// The interfaces whose networks contain an address, with that of the smallest network first.
     fn interfaces_for(&self, address: IpAddr) -> Vec<&str> {
         let mut fitting = Vec::from_iter(self.networks.iter().filter(|it| it.has_neighbour(address)));

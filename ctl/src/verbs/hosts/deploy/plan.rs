@@ -15,6 +15,7 @@ use crate::folder::files::{self, AGENT, CTL, Files, SENTINEL};
 use crate::folder::key::Key;
 
 pub const AGENT_UNIT: &str = "redoubt-vip-agent";
+pub const SENTINEL_UNIT: &str = "redoubt-sentinel";
 
 /// The deployment that the folder declares, and the state of its hosts when the run began.
 pub struct Site {
@@ -83,6 +84,16 @@ pub enum Step<'a> {
 }
 
 impl<'a> Step<'a> {
+    /// Whether the step is the same for all groups on the hosts, if its line is.
+    pub fn is_of_hosts(&self) -> bool {
+        match self {
+            Step::Reload(_, names) => {
+                !names.is_empty() && !names.iter().any(|it| [CTL, files::ARCHIVE].contains(it))
+            }
+            _ => matches!(self, Step::Install(_) | Step::Certificates | Step::ScheduleBackups(_)),
+        }
+    }
+
     /// Splits the nodes' files off a reload, as a reload of their own.
     fn take_node_files(&mut self) -> Option<Step<'a>> {
         let Step::Reload(machine, names) = self else { return None };
@@ -149,7 +160,7 @@ impl Site {
             port: None,
         });
         let sentinel = blueprint.sentinels.iter().map(|it| Unit {
-            name: "redoubt-sentinel".into(),
+            name: SENTINEL_UNIT.into(),
             file: SENTINEL.into(),
             port: Some(it.port),
         });
@@ -164,7 +175,7 @@ impl Site {
         ))
     }
 
-    fn members(&self, is_meant: impl Fn(&Machine, &Unit) -> bool) -> Vec<(&Machine, Unit)> {
+    pub fn members(&self, is_meant: impl Fn(&Machine, &Unit) -> bool) -> Vec<(&Machine, Unit)> {
         let all =
             self.machines.iter().flat_map(|it| self.units(&it.host).into_iter().map(move |unit| (it, unit)));
         all.filter(|(machine, unit)| unit.port.is_some() && is_meant(machine, unit)).collect()
@@ -439,6 +450,9 @@ impl Site {
             }
             Step::RestartAwaiting => {
                 "If a new setting needs a restart, restart those members in turns, each before the next host gets it.".into()
+            }
+            Step::StopAgent(machine) if self.shares_agent(machine) => {
+                format!("On {}, take the virtual IP from the agent.", machine.host)
             }
             Step::StopAgent(machine) => format!("On {}, stop the agent of the virtual IP for good.", machine.host),
             Step::StartArchiver(machine, _) => format!("On {}, check the archive, and start its service.", machine.host),

@@ -25,7 +25,8 @@ impl Run<'_> {
         };
         let open = for_each(machines, |machine| {
             let (host, mut ports) = (&machine.host, blueprint.member_ports(&machine.host));
-            if machine.facts.is_blank() {
+            ports.retain(|port| !machine.facts.shared_ports.contains(port));
+            if machine.facts.is_blank() && !ports.is_empty() {
                 let said = run(machine, "listen", &Vec::from_iter(ports.iter().map(|port| host.at(*port))));
                 said.ok()?.lines().find(|line| *line == "listening")?;
             } else {

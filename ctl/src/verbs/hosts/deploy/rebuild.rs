@@ -1,17 +1,20 @@
 //! `rebuild`: the folder of `init` from the files on the hosts. It changes nothing there.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use redoubt_admin::terminal::printable;
-use redoubt_admin::{Result, error, printable_error};
+use redoubt_admin::{Result, error, groups, printable_error};
 
 use super::checks::{has_link, is_ours};
 use super::facts::Facts;
 use super::ssh::{Ssh, for_each};
 use crate::ctl::Ctl;
 use crate::folder::blueprint::Host;
-use crate::folder::files::{self, APPLICATION, CA_CERTIFICATE, TRUSTED};
+use crate::folder::files::{self, APPLICATION, CA_CERTIFICATE, CTL, Files, SENTINEL, TRUSTED};
+use crate::folder::groups::Group;
+use crate::folder::key::Key;
+use crate::folder::lens::Lens;
 use crate::folder::{self, Folder, SshFlag, USUAL_FOLDER, adopt};
 
 #[derive(Debug, clap::Args)]
@@ -39,7 +42,8 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
         for_each(&args.hosts, |name| Facts::of(&ssh, name, &[])).into_iter().collect::<Result<Vec<_>>>()?;
     let (mut hosts, mut found) = (Vec::new(), BTreeMap::new());
     for (name, facts) in args.hosts.iter().zip(&all) {
-        let address = files::address_in(&facts.files).filter(|_| facts.is_configured());
+        let address =
+            files::address_in(&facts.files).filter(|_| facts.files.keys().any(|it| it.ends_with(CTL)));
         let address = address
             .ok_or_else(|| error!("{} has no files of `redoubtctl init`. Leave it out.", printable(name)))?;
         super::refuse(facts.links.iter().map(|link| format!("{name} {}", has_link(link))))?;
@@ -47,20 +51,35 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
         // `make install` leaves examples, also of members that this host does not have.
         let mut own = facts.files.clone();
         own.retain(|name, _| {
-            let unit = format!("redoubt-{}", name.trim_end_matches(".conf").replace('-', "@"));
+            let unit = files::unit_of(name);
             let is_used = facts.enabled.contains(&unit) || facts.running.contains_key(&unit);
             !files::is_server(name) || is_used || facts.settings(name).has("bind-source-addr")
         });
         found.insert(name.clone(), own);
     }
-    let mut folder = Folder::new(&args.out, adopt::blueprint_of_all(hosts, &found)?);
-    folder.blueprint.check_names()?;
-    folder.hosts.insert(args.hosts[0].clone(), all[0].files.clone());
-    if let Some((name, _)) = args.hosts.iter().zip(&all).skip(1).find(|(_, facts)| !is_ours(&folder, facts)) {
-        return Err(printable_error!("{name} and {} belong to different deployments.", args.hosts[0]));
+    let mut groups = Vec::new();
+    for (name, lens) in lenses_of(&found) {
+        let views = views_of(&found, &lens);
+        let hosts = Vec::from_iter(hosts.iter().filter(|host| views.contains_key(&host.name)).cloned());
+        let blueprint = adopt::blueprint_of_all(hosts, &views)?;
+        blueprint.check_names()?;
+        groups.push(Group { name, is_first: lens.folder.is_none(), blueprint });
     }
-    folder.hosts.clear();
-    folder.adopt(&found)?;
+    let mut folder = Folder::of_groups(&args.out, groups);
+    for name in folder.group_names() {
+        folder.choose(&name)?;
+        let views = views_of(&found, &folder.lens());
+        let mut named = args.hosts.iter().filter_map(|name| Some((name, views.get(name)?.clone())));
+        let mut model = folder.clone();
+        model.hosts = named.next().map(|(name, own)| (name.clone(), own)).into_iter().collect();
+        if let Some((name, _)) =
+            named.find(|(_, files)| !is_ours(&model, &Facts { files: files.clone(), ..Facts::default() }))
+        {
+            return Err(printable_error!("{name} and {} belong to different deployments.", args.hosts[0]));
+        }
+        folder.hosts.clear();
+        folder.adopt(&views)?;
+    }
     if let Some(trusted) = all[0].files.get(TRUSTED) {
         folder.shared.extend(
             [CA_CERTIFICATE.into(), format!("{APPLICATION}/{CA_CERTIFICATE}")]
@@ -76,8 +95,12 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
     folder.save()?;
     // Classic files have changed on their way into the folder.
     if found.values().all(files::are_declared) {
-        folder.hosts = found;
-        folder.begin_record()?;
+        for name in folder.group_names() {
+            let mut seen = folder.clone();
+            seen.choose(&name)?;
+            seen.hosts = views_of(&found, &seen.lens());
+            seen.begin_record()?;
+        }
     }
     ctl.out.say(format_args!("[OK] The files are in {}. Keep it, and keep it secret.", args.out.display()));
     if folder.blueprint.tls && folder.authority().is_err() {
@@ -90,4 +113,39 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
         );
     }
     Ok(())
+}
+
+/// The name and the lens of each group that has a `redoubtctl.conf` on some host, the first group before the others.
+fn lenses_of(found: &BTreeMap<String, Files>) -> Vec<(String, Lens)> {
+    let mut all = BTreeMap::new();
+    for own in found.values() {
+        for path in own.keys() {
+            let folder = groups::owner_of(Path::new(path)).filter(|_| path.ends_with(CTL)).map(String::from);
+            if folder.is_none() && path != CTL {
+                continue;
+            }
+            let ctl = files::settings(own, path);
+            let (master, mut ports) = (ctl.value("master-name"), files::ports_listed(&ctl));
+            if let Some(master) = &master {
+                let sentinel = files::settings(own, SENTINEL);
+                let monitor = sentinel.get(Key::sentinel("monitor", master)).pop();
+                ports = Vec::from_iter(monitor.and_then(|line| line.words.iter().nth_back(1)?.parse().ok()));
+            }
+            all.insert(folder, (master, ports));
+        }
+    }
+    let lens_of = |(folder, (master, _)): (&Option<String>, &(Option<String>, Vec<u16>))| {
+        let others = || all.iter().filter(|(other, _)| *other != folder).map(|(_, other)| other.clone());
+        let name = folder.clone().or(master.clone()).unwrap_or(groups::FIRST_CLUSTER.into());
+        let (other_ports, other_masters) =
+            (others().flat_map(|it| it.1).collect(), others().filter_map(|it| it.0).collect());
+        (name, Lens { folder: folder.clone(), master: master.clone(), other_ports, other_masters })
+    };
+    all.iter().map(lens_of).collect()
+}
+
+/// The files of the hosts that have a member of the group, as it sees them.
+fn views_of(found: &BTreeMap<String, Files>, lens: &Lens) -> BTreeMap<String, Files> {
+    let views = found.iter().map(|(host, own)| (host.clone(), lens.view(own)));
+    views.filter(|(_, view)| view.contains_key(CTL)).collect()
 }

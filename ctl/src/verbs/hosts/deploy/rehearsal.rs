@@ -26,7 +26,10 @@ impl Site {
                 .filter(|unit| state.active.contains(&unit.name))
                 .for_each(|unit| state.check(unit, &mut calls));
         }
-        self.differing(machine).into_iter().for_each(|name| calls.place(name, &self.wanted(machine)[name]));
+        for name in self.differing(machine) {
+            let (path, text) = self.on_host(machine, name, &self.wanted(machine)[name]);
+            calls.place(&path, &text);
+        }
         for unit in self.units(&machine.host) {
             if unit.port.is_some() && !state.active.contains(&unit.name) {
                 // The folders of these directives are made only for the start.

@@ -41,25 +41,33 @@ pub struct Arguments {
     ssh: SshFlag,
 }
 
-pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
+pub fn run(ctl: &Ctl, groups: &[Ctl], args: &Arguments) -> Result {
     let (mut ssh, now) = (Ssh::new(&args.ssh, ctl.timeout)?, jiff::ZonedDateTime::now());
     let path = args
         .out
         .clone()
         .unwrap_or_else(|| now.strftime("redoubt-report-%Y%m%d-%H%M%S.txt").to_string().into());
-    let folder = ctl.file.as_deref().and_then(Folder::around).and_then(|path| Folder::read(&path).ok());
+    let folder = groups[0].file.as_deref().and_then(Folder::of_file).and_then(|read| read.ok());
     ctl.out.say(">>> Asking the members");
-    let deployment = ctl.inspected();
     let mut text =
         format!("Report of redoubtctl {}, {}\n", redoubt_wire::build::version(), now.strftime("%F %T %z"));
-    match &deployment {
-        Ok(it) => {
-            text += &section("Status", &status::as_text(it, &ctl.findings(it), true));
-            text += &section("History", &history::gather(ctl, it, &mut Default::default()).as_text());
+    let mut all_hosts = Vec::new();
+    for group in groups {
+        let deployment = group.inspected();
+        let title =
+            |what: &str| group.group.iter().fold(what.to_owned(), |what, name| format!("{what} of {name}"));
+        match &deployment {
+            Ok(it) => {
+                text += &section(&title("Status"), &status::as_text(group, it, &group.findings(it), true));
+                let history = history::gather(group, it, &mut Default::default());
+                text += &section(&title("History"), &history.as_text());
+            }
+            Err(why) => text += &section(&title("Status"), &why.to_string()),
         }
-        Err(why) => text += &section("Status", &why.to_string()),
+        all_hosts.extend(hosts(group, folder.as_ref(), deployment.as_ref().ok()));
     }
-    let hosts = hosts(ctl, folder.as_ref(), deployment.as_ref().ok());
+    let mut known = BTreeSet::new();
+    let hosts = Vec::from_iter(all_hosts.into_iter().filter(|host| known.insert(host.clone())));
     ctl.out.say(printable(&format!(">>> Asking {} over ssh", hosts.join(", "))));
     let answers = for_each(&hosts, |host| {
         let facts = Facts::of(&ssh, host, &[])?;
@@ -85,7 +93,8 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
         }
     }
     let on_hosts = answers.iter().flatten().map(|(facts, _)| &facts.files);
-    ssh.secrets = on_hosts.chain(folder.iter().flat_map(|it| it.hosts.values())).flat_map(secrets).collect();
+    let in_folder = folder.map(|it| it.whole()).unwrap_or_default();
+    ssh.secrets = on_hosts.chain(in_folder.values()).flat_map(secrets).collect();
     // One secret may be a part of another.
     ssh.secrets.sort_by(|one, other| other.len().cmp(&one.len()).then(one.cmp(other)));
     ssh.secrets.dedup();
@@ -166,7 +175,8 @@ fn describe(facts: &Facts) -> String {
 /// All text in a host's files that may be a secret.
 fn secrets(own: &Files) -> Vec<String> {
     let mut all = [files::secrets(own), files::stray_words(own)].concat();
-    for (key, line) in files::settings(own, ARCHIVE).iter() {
+    for (key, line) in files::settings_of(own, |name| name.ends_with(ARCHIVE)).iter().flat_map(|it| it.iter())
+    {
         if key.name.contains("key") || key.name.contains("token") {
             all.extend(line.words.clone());
         }
@@ -175,7 +185,11 @@ fn secrets(own: &Files) -> Vec<String> {
     let arguments = command.get("route-command").into_iter().flat_map(|line| &line.words);
     all.extend(arguments.filter(|word| word.len() >= SHORTEST_TOKEN && !word.starts_with('/')).cloned());
     let included = includes::read_by_members(own);
-    let is_unknown = |name: &str| !files::has_settings(name) && !included.contains(name) && name != ARCHIVE;
+    let is_unknown = |name: &str| {
+        !files::has_settings(name)
+            && !included.contains(name)
+            && ![ARCHIVE, files::CTL].iter().any(|it| name.ends_with(it))
+    };
     for (_, text) in own.iter().filter(|(name, _)| is_unknown(name) && !name.ends_with(".crt")) {
         let words = text.split(|it: char| it.is_whitespace() || "'\"=".contains(it));
         all.extend(words.filter(|word| word.len() >= SHORTEST_TOKEN).map(String::from));

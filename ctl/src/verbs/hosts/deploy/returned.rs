@@ -18,7 +18,7 @@ impl Site {
             if !is_member && !named.iter().any(|name| host.is_called(name)) {
                 continue;
             }
-            let facts = Facts::of(ssh, &host.name, &[]).ok().filter(|facts| {
+            let facts = Facts::of_group(ssh, &self.folder, &host, &[]).ok().filter(|facts| {
                 checks::is_ours(&self.folder, facts) && files::address_in(&facts.files) == Some(host.address)
             });
             let may_run = facts.as_ref().is_some_and(|it| !it.is_removed || !it.running.is_empty());
@@ -44,6 +44,9 @@ impl Site {
             listed.extend(words.filter_map(|word| Some(word.parse::<std::net::SocketAddr>().ok()?.ip())));
         }
         let mut hosts = self.folder.ever.clone();
+        // A witness is no host of a cluster beside its group.
+        let others = self.folder.groups.iter().filter(|it| it.name != self.folder.group_name());
+        listed.extend(others.flat_map(|it| &it.blueprint.hosts).map(|host| host.address));
         hosts.retain(|host| !present.contains(&host.address));
         hosts.retain(|host| !listed.contains(&host.address) || named.iter().any(|name| host.is_called(name)));
         hosts.sort_by_key(|host| host.address);

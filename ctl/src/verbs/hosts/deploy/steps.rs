@@ -7,7 +7,7 @@ use redoubt_wire::slots::SLOT_COUNT;
 
 use super::Run;
 use super::calls::Calls;
-use super::plan::{self, Leaver, Machine, Step, Unit};
+use super::plan::{self, AGENT_UNIT, Leaver, Machine, Step, Unit};
 use super::state::State;
 use crate::folder::blueprint::Host;
 use crate::folder::files::{self, AGENT, CTL};
@@ -40,14 +40,12 @@ impl Run<'_> {
                 })
             }
             Step::StartArchiver(machine, url) => self.start_archiver(machine, url),
-            Step::StopAgent(machine) => {
-                let mut calls = Calls::default();
-                calls.add("stop_agent", &[]);
-                // The Sentinel's unit would start an agent that is merely disabled, but none whose file is empty.
-                calls.place(AGENT, "");
+            Step::StopAgent(machine) => self.stop_agent(machine),
+            Step::StopArchiver(machine) => {
+                let mut calls = site.calls();
+                calls.add("stop_archiver", &[]);
                 self.perform(machine, calls)
             }
-            Step::StopArchiver(machine) => self.act(machine, &["stop_archiver"]),
             Step::ScheduleBackups(machines) => {
                 machines.iter().try_for_each(|machine| self.act(machine, &["schedule_backups"]))
             }
@@ -60,6 +58,20 @@ impl Run<'_> {
                 }
             }
         }
+    }
+
+    /// Takes the group's addresses from a host's agent, which stops for good unless it has other groups'.
+    pub fn stop_agent(&self, machine: &Machine) -> Result {
+        let (mut calls, is_shared) = (Calls::default(), self.site.shares_agent(machine));
+        if !is_shared {
+            calls.add("stop_agent", &[]);
+        }
+        // The Sentinel's unit would start an agent that is merely disabled, but none whose file is empty.
+        calls.place(AGENT, &self.site.on_host(machine, AGENT, "").1);
+        if is_shared {
+            calls.add("reload_if_active", &[AGENT_UNIT]);
+        }
+        self.perform(machine, calls)
     }
 
     pub fn act(&self, machine: &Machine, action: &[&str]) -> Result {
@@ -95,8 +107,16 @@ impl Run<'_> {
 
     /// Replaces files on a host, and reloads those of the `units` that run.
     pub fn put(&self, machine: &Machine, files: &[(&str, &str)], units: &[Unit]) -> Result {
+        let placed = Vec::from_iter(files.iter().map(|(name, text)| self.site.on_host(machine, name, text)));
+        let placed = Vec::from_iter(placed.iter().map(|(path, text)| (path.as_str(), text.as_str())));
+        let paths = Vec::from_iter(placed.iter().map(|(path, _)| *path));
+        let mut calls = State::of(self.ssh, machine, units, &paths)?.put(&placed, units);
         let names = Vec::from_iter(files.iter().map(|(name, _)| *name));
-        self.perform(machine, State::of(self.ssh, machine, units, &names)?.put(files, units))
+        self.site
+            .other_readers(machine, &names)
+            .iter()
+            .for_each(|unit| calls.add("reload_if_active", &[unit]));
+        self.perform(machine, calls)
     }
 
     /// The units that may read one of these files. Without files, all are meant.
@@ -170,6 +190,10 @@ impl Run<'_> {
                 self.act_on_units(host, "retire")?;
             }
             self.forget(host)?;
+        }
+        if self.site.folder.groups.are_several() {
+            // `groups.rs` retires the host when all groups have left it.
+            return Ok(());
         }
         if *is_in_reach {
             self.act_on_units(host, "retire")?;

@@ -3,7 +3,13 @@
 mod authorities;
 mod judging;
 
+use redoubt_admin::access::Access;
+use redoubt_admin::link::Address;
+use tempfile::TempDir;
+
 use super::*;
+use crate::folder;
+use crate::folder::files::CTL;
 use crate::verbs::hosts::init::tests::init;
 
 const NODE: &str = "node-6379.conf";

@@ -85,7 +85,11 @@ impl Run<'_> {
                 })
             };
             if machine.facts.had_data && has_all_data() {
-                self.act(machine, &["allow_empty"])?;
+                let files = Vec::from_iter(self.site.units(&machine.host).into_iter().map(|unit| unit.file));
+                self.act(
+                    machine,
+                    &Vec::from_iter(["allow_empty"].into_iter().chain(files.iter().map(String::as_str))),
+                )?;
             }
             if !machine.facts.is_blank()
                 && let Ok(now) = self.ctl.survey()
@@ -127,6 +131,7 @@ impl Run<'_> {
                     self.ctl.out.say(printable(&format!("    Install the packages on {}.", machine.host)));
                     self.install(&[machine])?;
                 }
+                self.upgrade_neighbours(machine, |unit| trial.restart(unit))?;
                 self.restart(
                     |member| unit_of(member).is_some_and(is_outdated),
                     |_, unit| {
@@ -164,7 +169,8 @@ impl Run<'_> {
         self.prove(machine, |trial| {
             self.send_fallback(machine, names, now.members().filter(|it| machine.has(it)))?;
             self.reload(machine, names)?;
-            if changes_agent && !self.ctl.survey()?.serving().any(|node| machine.has(&node.member)) {
+            let is_idle = || Result::Ok(!self.ctl.survey()?.serving().any(|node| machine.has(&node.member)));
+            if changes_agent && !self.site.shares_agent(machine) && is_idle()? {
                 // Away from the master, this proof costs nothing.
                 trial.restart(AGENT_UNIT)?;
             } else if changes_agent && needs_start {
@@ -245,6 +251,7 @@ impl Run<'_> {
         if texts.is_empty() {
             return Ok(());
         }
+        let texts = texts.iter().map(|(name, text)| self.site.on_host(machine, name, text)).collect();
         self.perform(machine, self.state(machine)?.fall_back_to(&texts))
     }
 
@@ -282,8 +289,13 @@ impl Run<'_> {
             })
         };
         let units = self.site.units(&machine.host);
+        // The file of another group's node is proven in that group's turn.
+        let is_others = |path: &String| {
+            path.strip_prefix("new/").is_some_and(|it| self.site.folder.lens().is_others_node(it))
+        };
+        let has_passed = |state: State| state.has_passed(&units) && !state.stored.iter().any(is_others);
         let is_proven =
-            units.iter().all(uses_its_files) && State::of(self.ssh, machine, &units, &[])?.has_passed(&units);
+            units.iter().all(uses_its_files) && has_passed(State::of(self.ssh, machine, &units, &[])?);
         self.act(machine, &[if is_proven { "keep" } else { "demand_no_take_back" }])
     }
 
@@ -332,7 +344,7 @@ impl Run<'_> {
     }
 
     /// Makes the members' data folders, and lets their units write there.
-    fn prepare_folders(&self, machine: &Machine) -> Result {
+    pub fn prepare_folders(&self, machine: &Machine) -> Result {
         let mut calls = Calls::default();
         // The check of the files comes before the start, which would make the folders for logs and sockets.
         calls.add("make_folder", &["/var/log/redoubt"]);

@@ -20,6 +20,21 @@ pub fn set(ctl: &Ctl, folder: &mut Folder, url: &str) -> Result {
     if let Some(former) = folder.hosts.values().find_map(archive::url_in).filter(|former| former != url) {
         ctl.out.say(format_args!("*** The archive in {former} stays. To read it, pass --archive with a copy of {ARCHIVE} that has this URL."));
     }
+    let place = |url: &str| {
+        url.trim_start_matches("file://").split('?').next().map(|it| format!("{}/", it.trim_end_matches('/')))
+    };
+    let own_path = folder.lens().path_of(ARCHIVE);
+    for all in folder.whole().values() {
+        for other in files::settings_of(all, |name| name.ends_with(ARCHIVE) && name != own_path) {
+            if let (Some(theirs), Some(ours)) = (other.value("url").and_then(|it| place(&it)), place(url))
+                && (theirs.starts_with(&ours) || ours.starts_with(&theirs))
+            {
+                return Err(format!(
+                    "--archive: another group has its archive in {theirs}. Choose a place beside that."
+                ));
+            }
+        }
+    }
     folder.set_archive(url, &keys);
     let path = folder.path.display();
     ctl.out.say(format_args!(

@@ -14,10 +14,14 @@ pub fn run(ctl: &Ctl, path: &Path, entrance: &Entrance, standby_ip: Option<Virtu
     if standby_ip.is_some() && entrance.virtual_ip()?.is_none() {
         return Err("--standby-vip needs --vip too, with the address of the serving site.".into());
     }
-    let mut folder = Folder::read(path)?;
+    let mut folder = Folder::read_group(path, ctl.options.group.as_deref())?;
+    if folder.groups.are_several() && ctl.options.group.is_none() {
+        let all = folder.group_names().join(", ");
+        return Err(format!("{} has several groups: {all}. Name one with --group.", path.display()));
+    }
     folder.demand_declared()?;
     if entrance.virtual_ip()?.is_some() || entrance.drops_virtual_ip() {
-        folder.demand_one_group("--vip")?;
+        folder.demand_known_masters("--vip")?;
     }
     if !folder.blueprint.tls && !entrance.names.is_empty() {
         return Err(format!(
@@ -63,19 +67,8 @@ pub fn run(ctl: &Ctl, path: &Path, entrance: &Entrance, standby_ip: Option<Virtu
         prepare_for_haproxy(&mut folder)?;
     }
     let was_interrupted = folder.hosts.values().any(|own| files::revision(own) != folder.revision());
-    let lacks = |name: &String| {
-        folder
-            .blueprint
-            .data_hosts()
-            .any(|host| !certificates::names_in(&folder.hosts[&host.name]).contains(name))
-    };
-    let mut requests = Vec::new();
-    if folder.blueprint.tls && (was_interrupted || names.iter().any(lacks)) {
-        match folder.authority()? {
-            Some(authority) => folder.renew(&authority, &names, &[])?,
-            None => requests = folder.request_certificates(&folder.blueprint.hosts.clone(), &names, &[])?,
-        }
-    }
+    folder.check_groups()?;
+    let requests = certify(&mut folder, &names, was_interrupted)?;
     if was_interrupted || !folder.changes()?.is_empty() {
         folder.raise_revision();
     }
@@ -98,14 +91,14 @@ pub fn run(ctl: &Ctl, path: &Path, entrance: &Entrance, standby_ip: Option<Virtu
     let changes = folder.changes()?;
     // An interrupted run may have written the applications' files already.
     let concerns_applications =
-        was_interrupted || changes.keys().any(|name| Path::new(name).starts_with(files::APPLICATION));
+        was_interrupted || changes.keys().any(|name| path.join(name).starts_with(folder.application_path()));
     folder.keep_copies(changes.into_keys())?;
     folder.save()?;
     requests.iter().for_each(|line| ctl.out.say(line));
     let then = match concerns_applications {
         true => format!(
             ", and then copy the files of {} to your applications again",
-            path.join(files::APPLICATION).display()
+            folder.application_path().display()
         ),
         false => String::new(),
     };
@@ -115,6 +108,23 @@ pub fn run(ctl: &Ctl, path: &Path, entrance: &Entrance, standby_ip: Option<Virtu
         folder.deploy_command()
     ));
     Ok(())
+}
+
+/// Renews the certificates if one lacks any of these names, or `anyway`. Returns what a company's authority has to do.
+pub fn certify(folder: &mut Folder, names: &[String], anyway: bool) -> Result<Vec<String>> {
+    let lacks = |name: &String| {
+        folder
+            .blueprint
+            .data_hosts()
+            .any(|host| !certificates::names_in(&folder.hosts[&host.name]).contains(name))
+    };
+    if !folder.blueprint.tls || !(anyway || names.iter().any(lacks)) {
+        return Ok(Vec::new());
+    }
+    match folder.authority()? {
+        Some(authority) => folder.renew(&authority, names, &[]).map(|()| Vec::new()),
+        None => folder.request_certificates(&folder.blueprint.hosts.clone(), names, &[]),
+    }
 }
 
 /// Turns on the health checks, and makes a restarted former master fail them.

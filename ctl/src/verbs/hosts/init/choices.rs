@@ -14,10 +14,10 @@ use crate::folder::{Result, USUAL_FOLDER, certificates, volume};
 const CONNECTING: &str = "How clients connect";
 /// The value of an option that takes something away.
 const NONE: &str = "none";
-const NODE_PORT: u16 = 6379;
+pub const NODE_PORT: u16 = 6379;
 const SENTINEL_PORT: u16 = 26379;
 /// The share of a host's memory, in percent, for the data. The rest is for buffers, the allocator and the system.
-const DATA_SHARE: u64 = 60;
+pub const DATA_SHARE: u64 = 60;
 const CHOOSE_ZONES: &str = "Choose what a master does while it reaches no replica in another zone. With --min-sync-zones 2 it \
     refuses writes, so the loss of a zone costs none, but can stop them. With --min-sync-zones 1 it goes on, and the loss of its \
     zone then costs those writes. Only one site with three zones for each shard needs no choice (docs/zones.md).";
@@ -27,7 +27,7 @@ const CHOOSE_ZONES: &str = "Choose what a master does while it reaches no replic
 pub struct Choices {
     /// What replaces a master that fails
     #[arg(long, required_unless_present_any = ["join", "change"])]
-    mode: Option<Mode>,
+    pub mode: Option<Mode>,
     /// The folder to write, which must be new or empty
     #[arg(long, value_name = "FOLDER", default_value = USUAL_FOLDER)]
     pub out: PathBuf,
@@ -55,7 +55,7 @@ pub struct Choices {
     data_dir: Option<String>,
     /// The port of the Sentinels [default: 26379]
     #[arg(long, value_name = "PORT", value_parser = value_parser!(u16).range(1..))]
-    sentinel_port: Option<u16>,
+    pub sentinel_port: Option<u16>,
     /// A master that hangs for this long is replaced. A dead host gets a tenth of it, and at least 300ms, or 800ms with zones
     #[arg(long = "down-after", value_name = "TIME", default_value = "3s", value_parser = down_after)]
     down_after_ms: u64,
@@ -83,7 +83,7 @@ pub struct Choices {
     no_appendonly: bool,
     /// Leave the memory unlimited, and the backlog at its default
     #[arg(long)]
-    no_maxmemory: bool,
+    pub no_maxmemory: bool,
     /// Replicate asynchronously, so that a failover may lose the latest writes
     #[arg(long)]
     no_in_sync: bool,
@@ -95,7 +95,7 @@ pub struct Choices {
 // The choices that `--change` takes too. Most are of how clients reach the deployment.
 #[derive(Debug, clap::Args)]
 pub struct Entrance {
-    /// The memory of each host, of which the data may take 60% [default: this machine's]
+    /// The memory of each host, or a group's share of it, of which the data may take 60% [default: this machine's]
     #[arg(long, value_name = "SIZE", conflicts_with = "no_maxmemory")]
     pub memory: Option<String>,
     /// Serve metrics and health checks: the first node on this port, such as 9121, and each further program of a host
@@ -182,7 +182,7 @@ impl Entrance {
     }
 }
 
-fn data_dir(word: &str) -> Result<String> {
+pub fn data_dir(word: &str) -> Result<String> {
     let folder = word.trim_end_matches('/');
     if !folder.starts_with('/') {
         return Err("write a whole path, such as /data/redoubt".into());
@@ -203,6 +203,7 @@ impl Choices {
         zones: BTreeMap<String, String>,
         serving: Site,
         entrance: &Entrance,
+        first_port: u16,
     ) -> Result<Blueprint> {
         let stands_by =
             |host: &Host| zones.get(&host.name).is_some_and(|zone| serving.leaves_out(Site::of_zone(zone)));
@@ -248,10 +249,10 @@ impl Choices {
         let ports = match (&self.ports[..], is_cluster && !self.one_shard) {
             _ if has_shape => {
                 let serving = hosts.iter().filter(|host| !stands_by(host)).count();
-                self.deal_nodes(&mut hosts, serving, &zones, replicas, in_sync)?
+                self.deal_nodes(&mut hosts, serving, &zones, replicas, in_sync, first_port)?
             }
-            ([], false) => vec![NODE_PORT],
-            ([], true) => vec![NODE_PORT, NODE_PORT + 1],
+            ([], false) => vec![first_port],
+            ([], true) => vec![first_port, first_port.saturating_add(1)],
             (ports, _) => ports.to_vec(),
         };
         let maxmemory = (!self.no_maxmemory).then(|| entrance.maxmemory(ports.len())).transpose()?;
@@ -274,6 +275,7 @@ impl Choices {
             zones,
             needs_two_zones: self.min_sync_zones == Some(2),
             sites: Sites { serving, ..Sites::default() },
+            borrows_sentinels: false,
             appendonly: !self.no_appendonly && !entrance.cache,
             appendfsync: self.appendfsync.unwrap_or(AppendFsync::Always),
             data_dir: self.data_dir.clone(),
@@ -312,6 +314,7 @@ impl Choices {
         zones: &BTreeMap<String, String>,
         replicas: usize,
         in_sync: bool,
+        first_port: u16,
     ) -> Result<Vec<u16>> {
         let shards = self.shards.map_or(serving, usize::from);
         let (first, second) = hosts.split_at_mut(serving);
@@ -321,7 +324,7 @@ impl Choices {
         let most = hosts.iter().filter_map(|host| host.nodes).max().unwrap_or(0);
         hosts.iter_mut().for_each(|host| host.nodes = host.nodes.filter(|count| *count != most));
         let mut ports = match self.ports[..] {
-            [] => Vec::from_iter((NODE_PORT..).take(most)),
+            [] => Vec::from_iter((first_port..=u16::MAX).take(most)),
             [first] => Vec::from_iter((first..=u16::MAX).take(most)),
             _ => self.ports.clone(),
         };

@@ -6,6 +6,7 @@
 mod archive;
 mod change;
 mod choices;
+mod groups;
 mod report;
 #[cfg(test)]
 pub mod tests;
@@ -17,6 +18,7 @@ use std::path::PathBuf;
 use redoubt_admin::deployment::Site;
 
 use self::choices::{Choices, Entrance};
+pub use self::choices::{DATA_SHARE, data_dir};
 use crate::ctl::Ctl;
 use crate::folder::blueprint::{self, Host, VirtualIp};
 use crate::folder::sites::site;
@@ -26,7 +28,7 @@ use crate::folder::{self, Folder, Result, certificates, files, new_authority, te
 pub struct Arguments {
     /// The address at which clients and the other hosts reach each host, or a name that leads to it. Write
     /// HOST=ZONE to name the rack, room or site with which the host may fail
-    #[arg(value_name = "HOST", required_unless_present_any = ["witnesses", "change"])]
+    #[arg(value_name = "HOST", required_unless_present_any = ["witnesses", "change", "add_to"])]
     hosts: Vec<String>,
     /// A small host that runs only a Sentinel, so that two hosts with data are enough. It may have a zone too
     #[arg(long = "witness", value_name = "HOST")]
@@ -40,6 +42,10 @@ pub struct Arguments {
     /// Change the deployment that was made in this folder, with --memory, --http-port, --archive or the options under "How clients connect"
     #[arg(long, value_name = "FOLDER", requires = "Entrance", conflicts_with_all = ["Choices", "join", "replaces", "hosts", "witnesses"])]
     change: Option<PathBuf>,
+    /// Add the group that --group names to the hosts of this folder, with its own --mode, --memory and further choices
+    #[arg(long, value_name = "FOLDER", conflicts_with_all = ["join", "change", "replaces", "hosts", "witnesses", "out", "serving_site"])]
+    #[arg(conflicts_with_all = ["master_name", "authority", "no_tls", "no_passwords", "no_strict_trust"])]
+    add_to: Option<PathBuf>,
     /// The site that serves. The hosts of the other site stand by. Write each host as HOST=SITE, or as HOST=SITE/ZONE.
     /// With --join, this names the site of the present hosts
     #[arg(long, value_name = "SITE", value_parser = site, conflicts_with_all = ["change", "no_in_sync", "cache"])]
@@ -60,8 +66,17 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
         );
     }
     let standby_ip = args.standby_vip.as_deref().map(|text| VirtualIp::parse(text, None)).transpose()?;
+    let mut changed = [&args.change, &args.join, &args.add_to].into_iter().flatten();
+    if let Some(path) = changed.find(|path| path.join(files::ADOPTION).exists()) {
+        return Err(format!("The old servers of {} still run. Deploy it first.", path.display()));
+    }
     if let Some(path) = &args.change {
         return change::run(ctl, path, &args.entrance, standby_ip);
+    }
+    if let Some(path) = &args.add_to {
+        return groups::add(ctl, path, args, standby_ip);
+    } else if ctl.options.group.is_some() {
+        return Err("--group goes with --add-to or --change. Hosts belong to all groups, and --master-name names the first.".into());
     }
     let mut zones = BTreeMap::new();
     let mut hosts = args.hosts.iter().map(|word| place(word, &mut zones)).collect::<Result<Vec<Host>>>()?;
@@ -76,7 +91,16 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
     let mut folder = match is_new {
         true => {
             let serving = args.serving_site.unwrap_or_default();
-            Folder::new(out, args.choices.blueprint(hosts.clone(), zones.clone(), serving, &args.entrance)?)
+            Folder::new(
+                out,
+                args.choices.blueprint(
+                    hosts.clone(),
+                    zones.clone(),
+                    serving,
+                    &args.entrance,
+                    choices::NODE_PORT,
+                )?,
+            )
         }
         false => Folder::read(out)?,
     };
@@ -84,10 +108,10 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
     if is_new {
         hosts.clone_from(&folder.blueprint.hosts);
     } else {
-        folder.demand_one_group("--join")?;
+        folder.demand_known_masters("--join")?;
         args.serving_site.map_or(Ok(()), |serving| folder.begin_serving_site(serving))?;
         folder.blueprint = folder.blueprint.with_hosts(&hosts, &args.replaces)?;
-        folder.blueprint.zones.extend(zones);
+        folder.blueprint.zones.extend(zones.clone());
     }
     standby_ip.map_or(Ok(()), |ip| folder.blueprint.set_standby_ip(ip))?;
     let blueprint = folder.blueprint.clone();
@@ -155,6 +179,7 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
         folder.raise_revision();
     }
     folder.list_members(if is_new { &[] } else { &hosts }, false)?;
+    folder.for_other_groups(|other| groups::join(other, &hosts, &zones, args))?;
     report::describe(ctl, &folder, &hosts);
     report::list_changes(ctl, &folder)?;
     if ctl.stops_here() {
@@ -168,7 +193,10 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
     ctl.out.say(format_args!(
         "[OK] The files are in {shown}. Keep it, and keep it secret: later hosts are made from it."
     ));
-    let application = out.join(files::APPLICATION).display().to_string();
+    let mut application = folder.application_path().display().to_string();
+    if folder.groups.are_several() {
+        application += ", and those of the other groups,";
+    }
     ctl.out.say(match is_new {
         true => format!("What applications need is in {application}, with a file for each common library."),
         false => format!("Copy the files of {application} to your applications again: they list the hosts."),
@@ -178,7 +206,9 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
         "\nThis sets the hosts up over ssh:\n\n    {} --packages target/debian",
         folder.deploy_command()
     ));
-    report::print_commands(ctl, &folder, &hosts, &gone, is_new);
+    if folder.lens().is_clear() {
+        report::print_commands(ctl, &folder, &hosts, &gone, is_new);
+    }
     Ok(())
 }
 
@@ -198,7 +228,7 @@ fn place(word: &str, zones: &mut BTreeMap<String, String>) -> Result<Host> {
 }
 
 /// Looks a name up once. The files hold addresses only, so that no failover depends on a name server.
-fn resolve(name: &str) -> Result<Host> {
+pub fn resolve(name: &str) -> Result<Host> {
     if let Ok(address) = name.trim_matches(['[', ']']).parse::<IpAddr>() {
         return Ok(Host::new(address.to_string(), address.to_canonical()));
     }

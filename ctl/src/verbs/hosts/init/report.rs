@@ -13,6 +13,10 @@ use crate::folder::{Folder, Result, archive, files, includes, volume};
 pub fn describe(ctl: &Ctl, folder: &Folder, hosts: &[Host]) {
     let (out, blueprint) = (&ctl.out, &folder.blueprint);
     out.say(format_args!(">>> Files for {}", joined(hosts, ", ")));
+    if folder.groups.are_several() {
+        let (all, own) = (folder.group_names().join(", "), folder.group_name());
+        out.say(format_args!("They have the groups {all}. The following is about {own}."));
+    }
     for alike in groups(hosts) {
         let who = match alike {
             [host] => host.to_string(),
@@ -141,7 +145,7 @@ pub fn describe_entrance(ctl: &Ctl, folder: &Folder) {
         }
     }
     if blueprint.suits_haproxy() {
-        let file = folder.path.join(files::APPLICATION).join("haproxy.cfg");
+        let file = folder.application_path().join("haproxy.cfg");
         out.say(format_args!("With {}, HAProxy leads clients to the master.", file.display()));
     }
     if !folder.common_names().is_empty() {

@@ -1,6 +1,7 @@
 //! The verb as far as it needs no server. `tests/ctl/setup.rs` starts its files.
 
 mod changes;
+mod groups;
 mod layouts;
 mod simple;
 mod sites;

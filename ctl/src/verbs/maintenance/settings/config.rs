@@ -332,9 +332,9 @@ fn set(ctl: &Ctl, deployment: &Deployment, args: &Set) -> Result {
     let running = members.first().and_then(|one| value_on(deployment, one, name).ok()?);
     declare::keep(ctl, deployment, |folder| {
         declare::directive(folder, kind, &key, &value);
-        let mut seen = Seen::read(&folder.path)?;
+        let mut seen = Seen::read(&folder.record_path())?;
         seen.commands.extend(running.map(|value| (key.name.clone(), digest(&value))));
-        Ok(seen.save(&folder.path)?)
+        Ok(seen.save(&folder.record_path())?)
     })
 }
 

@@ -15,6 +15,7 @@ use crate::folder::files::{self, APPLICATION, SENTINEL};
 use crate::folder::key::{Key, is_secret};
 use crate::folder::seen::Seen;
 use crate::folder::settings::{Line, Settings};
+use crate::folder::texts::ADOPTED_ADMINISTRATOR;
 use crate::folder::{Folder, includes};
 
 /// The rules that `requirepass` alone gives the default user, besides its password.
@@ -27,8 +28,7 @@ pub(super) fn is_needed(deployment: &Deployment) -> bool {
 
 /// The folder of this deployment, if the verb's `redoubtctl.conf` lies in it.
 fn folder_of(ctl: &Ctl, deployment: &Deployment) -> Result<Option<Folder>> {
-    let Some(path) = ctl.file.as_deref().and_then(Folder::around) else { return Ok(None) };
-    let folder = Folder::read(&path)?;
+    let Some(folder) = ctl.file.as_deref().and_then(Folder::of_file).transpose()? else { return Ok(None) };
     let blueprint = &folder.blueprint;
     let is_ours = blueprint.hosts.iter().any(|host| deployment.named(&host.at(blueprint.ports[0])).is_ok());
     Ok(is_ours.then_some(folder))
@@ -57,9 +57,10 @@ pub(super) fn prepare(ctl: &Ctl, deployment: &Deployment, check: impl FnOnce(&Fo
 }
 
 fn demand_writable(folder: &Folder) -> Result {
-    Seen::read(&folder.path)?;
-    let names = folder.hosts.keys().map(String::as_str).chain(["", APPLICATION]);
-    for path in names.map(|name| folder.path.join(name)).filter(|path| path.exists()) {
+    Seen::read(&folder.record_path())?;
+    let names = folder.hosts.keys().map(String::as_str).chain([""]);
+    let paths = names.map(|name| folder.path.join(name)).chain([folder.application_path()]);
+    for path in paths.filter(|path| path.exists()) {
         tempfile::tempfile_in(&path).map_err(|why| {
             error!("Cannot write into {}: {why}. The folder has to get the change too.", path.display())
         })?;
@@ -95,7 +96,7 @@ pub(super) fn keep(ctl: &Ctl, deployment: &Deployment, edit: impl FnOnce(&mut Fo
 fn apply(folder: &mut Folder, edit: impl FnOnce(&mut Folder) -> Result) -> Result {
     let edited = edit(folder);
     if edited.is_err() {
-        *folder = Folder::read(&folder.path)?;
+        *folder = Folder::read_group(&folder.path, Some(folder.group_name()))?;
         folder.raise_revision();
     }
     folder.save()?;
@@ -190,6 +191,21 @@ fn names(file: &Settings, key: &Key, user: &str) -> bool {
     or_default(&file.value(key).unwrap_or_default()) == user
 }
 
+/// The hashes of the passwords that a user has on the nodes of the other groups. Their clients send those to the Sentinels too.
+pub(super) fn hashes_of_others(ctl: &Ctl, deployment: &Deployment, user: &str) -> Result<Vec<String>> {
+    let Some(folder) = folder_of(ctl, deployment)? else { return Ok(Vec::new()) };
+    let mut all = Vec::new();
+    for node in folder.nodes_of_others() {
+        let password =
+            node.value("requirepass").filter(|_| user == DEFAULT_USER && !node.has(Key::user(user)));
+        all.extend(password.map(|it| rules::hash(&it)));
+        for rule in node.get(Key::user(user)).into_iter().flat_map(|line| &line.words) {
+            all.extend(rule.strip_prefix('#').map(String::from).or(rule.strip_prefix('>').map(rules::hash)));
+        }
+    }
+    Ok(all)
+}
+
 /// Declares a setting.
 pub(super) fn directive(folder: &mut Folder, kind: Kind, key: &Key, value: &str) {
     let is_timeout = ["cluster-node-timeout", "sentinel down-after-milliseconds"].contains(&&*key.name);
@@ -219,7 +235,7 @@ pub(super) fn user(folder: &mut Folder, model: &Reached<'_>, name: &str, new: Op
     let (key, is_meant) = (Key::user(name), |file: &str| is_of(file, model.kind));
     folder.raise_revision();
     let all = users(&model.link.call("ACL LIST")?).unwrap_or_default();
-    let known = Vec::from_iter(folder.hosts.values().flat_map(files::secrets).chain(new.map(String::from)));
+    let known = Vec::from_iter(folder.whole().values().flat_map(files::secrets).chain(new.map(String::from)));
     let readable = |rule: &str| match known.iter().find(|it| rule.strip_prefix('#') == Some(&rules::hash(it)))
     {
         Some(password) => format!(">{password}"),
@@ -265,16 +281,20 @@ fn keys_of_logins(master: &str, on: Kind) -> Vec<(Key, Key)> {
 /// Moves all logins as `user` on this kind of member to a password.
 pub(super) fn logins(folder: &mut Folder, master: &str, on: Kind, user: &str, password: &str) {
     let keys = keys_of_logins(master, on);
-    edit_all(folder, files::has_settings, |file| {
+    let change = |file: &mut Settings| {
         for (user_key, key) in &keys {
             if file.get(key).len() == 1 && names(file, user_key, user) {
                 file.update(key, password);
             }
         }
-    });
+    };
+    edit_all(folder, files::has_settings, change);
+    if on == Kind::Sentinels {
+        folder.edit_logins_of_others(change);
+    }
     let Some(all) = &mut folder.blueprint.passwords else { return };
     let stored = match (on, user) {
-        (Kind::Nodes, DEFAULT_USER) => &mut all.nodes,
+        (Kind::Nodes, DEFAULT_USER | ADOPTED_ADMINISTRATOR) => &mut all.nodes,
         (Kind::Nodes, "application") => {
             folder.shared.insert(format!("{APPLICATION}/password"), format!("{password}\n"));
             &mut all.application
@@ -282,7 +302,7 @@ pub(super) fn logins(folder: &mut Folder, master: &str, on: Kind, user: &str, pa
         (Kind::Nodes, "replica" | "member") => &mut all.replica,
         (Kind::Nodes, "sentinel") => &mut all.sentinel,
         (Kind::Nodes, "agent") => &mut all.agent,
-        (Kind::Sentinels, DEFAULT_USER) => &mut all.sentinels,
+        (Kind::Sentinels, DEFAULT_USER | ADOPTED_ADMINISTRATOR) => &mut all.sentinels,
         (Kind::Sentinels, "peer") => &mut all.peer,
         (Kind::Sentinels, "vip") => &mut all.vip,
         _ => return,

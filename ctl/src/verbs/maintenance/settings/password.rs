@@ -37,6 +37,12 @@ pub struct Arguments {
     action: Action,
 }
 
+impl Arguments {
+    pub fn renews(&self) -> bool {
+        matches!(self.action, Action::Renew(_))
+    }
+}
+
 #[derive(Debug, clap::Subcommand)]
 enum Action {
     /// Give a user a new password beside its old one, and move replicas, Sentinels and redoubtctl.conf to it
@@ -290,8 +296,19 @@ impl<'a> Rotation<'a> {
         }
         self.move_logins(file)?;
         let mut steps = Vec::new();
-        for one in self.holding() {
-            steps.push(user::step(one, user, Some(&["resetpass".into(), format!("#{hash}")]))?);
+        // A user that only the Sentinels change is their own, unless it is that of the applications.
+        let is_shared = self.kinds.contains(&Kind::Nodes) || user == "application";
+        let spared =
+            if is_shared { declare::hashes_of_others(ctl, self.deployment, user)? } else { Vec::new() };
+        for (one, rules) in self.holders() {
+            let stays =
+                |it: &&str| one.kind == Kind::Sentinels && *it != hash && spared.iter().any(|own| own == it);
+            let kept = rules::hashes(rules).filter(stays).chain([hash.as_str()]).map(|it| format!("#{it}"));
+            steps.push(user::step(
+                one,
+                user,
+                Some(&Vec::from_iter(["resetpass".into()].into_iter().chain(kept))),
+            )?);
             // A node's `requirepass` would keep the old password in its file.
             let node = self.deployment.node_at(&one.member.address);
             if user == DEFAULT_USER && node.is_some_and(|node| !node.setting("requirepass").is_empty()) {

@@ -11,29 +11,36 @@ use super::logins::DEFAULT_USER;
 use super::password::{self, Deploy, Step, User};
 use super::{Kind, config, rules};
 use crate::ctl::Ctl;
-use crate::folder::blueprint::{Blueprint, secret};
+use crate::folder::blueprint::secret;
+use crate::folder::texts::ADOPTED_ADMINISTRATOR;
 use crate::folder::{Folder, SshFlag, files};
 
 pub fn run(ctl: &mut Ctl, ssh: &SshFlag, deploy: Deploy) -> Result {
-    let path = ctl
-        .file
-        .as_deref()
-        .and_then(Folder::around)
-        .ok_or("This needs the folder of `init`. Pass it as --config.")?;
-    let mut folder = Folder::read(&path)?;
+    let read = ctl.file.as_deref().and_then(Folder::of_file);
+    let mut folder = read.ok_or("This needs the folder of `init`. Pass it as --config.")??;
+    let path = folder.path.clone();
     folder.demand_declared()?;
     let deployment = ctl.survey()?;
-    if deployment.has_further_groups() {
+    if ctl.has_unknown_masters(&deployment) {
         return Err(error!(
             "The Sentinels watch further masters than {}, whose secrets this cannot renew. Change each password with \
              `redoubtctl password add USER`, and the Sentinels' secret with `redoubtctl config set trust-secret`.",
             printable(&deployment.name)
         ));
     }
-    let users = internal_users(&deployment, &folder);
-    let has_trust_secret =
-        folder.hosts.values().any(|own| files::settings(own, files::SENTINEL).has("sentinel trust-secret"));
-    if users.is_empty() && !has_trust_secret {
+    let mut users = internal_users(&deployment, &folder);
+    // The Sentinels' own secrets are renewed with the first of their groups. Only a group with agents has `vip`.
+    let first = ctl.groups.iter().find(|group| !group.is_cluster).map(|group| &group.name);
+    let has_had_turn = ctl.covers_all && first != ctl.group.as_ref();
+    users.retain(|user| !has_had_turn || !user.sentinels || user.name == "vip");
+    let has_trust_secret = !has_had_turn
+        && folder
+            .hosts
+            .values()
+            .any(|own| files::settings(own, files::SENTINEL).has("sentinel trust-secret"));
+    if users.is_empty() && has_had_turn {
+        return Ok(());
+    } else if users.is_empty() && !has_trust_secret {
         return Err("This deployment has no passwords. `redoubtctl cert renew` replaces certificates.".into());
     }
     let names = joined(
@@ -53,7 +60,7 @@ pub fn run(ctl: &mut Ctl, ssh: &SshFlag, deploy: Deploy) -> Result {
         return Ok(());
     }
     ctl.begin_steps();
-    renew_unused(&mut folder.blueprint);
+    renew_unused(&mut folder);
     folder.save()?;
     let passwords = Vec::from_iter(users.iter().map(|_| secret()));
     let again = |why: Error| {
@@ -70,6 +77,12 @@ pub fn run(ctl: &mut Ctl, ssh: &SshFlag, deploy: Deploy) -> Result {
         // The lease's connections have the old password.
         ctl.lease = None;
         deploy(ctl, path.clone(), ssh.clone()).map_err(again)?;
+    }
+    if let Some(name) = ctl.group_among_several() {
+        ctl.out.say(printable(&format!("[OK] The internal passwords of the group {name} are new.")));
+        if !ctl.covers_all || ctl.groups.last().is_some_and(|last| last.name != name) {
+            return Ok(());
+        }
     }
     ctl.out.say("[OK] All internal passwords are new. Whoever has had the folder also knows these secrets, which stay:");
     ctl.out.say("  - the passwords of applications: change them with `redoubtctl password add USER`");
@@ -88,11 +101,14 @@ pub fn run(ctl: &mut Ctl, ssh: &SshFlag, deploy: Deploy) -> Result {
 }
 
 /// Replaces the passwords that only the folder has. `init --change --vip` would bring those of the agents into use.
-fn renew_unused(blueprint: &mut Blueprint) {
-    let has_agents = blueprint.virtual_ip().is_some();
-    let Some(passwords) = &mut blueprint.passwords else { return };
+fn renew_unused(folder: &mut Folder) {
+    let (has_agents, others_have) = (folder.blueprint.virtual_ip().is_some(), folder.others_have_agents());
+    let Some(passwords) = &mut folder.blueprint.passwords else { return };
     if !has_agents {
-        (passwords.agent, passwords.vip) = (secret(), secret());
+        passwords.agent = secret();
+    }
+    if !has_agents && !others_have {
+        passwords.vip = secret();
     }
 }
 
@@ -102,12 +118,17 @@ fn internal_users(deployment: &Deployment, folder: &Folder) -> Vec<User> {
     if blueprint.passwords.is_none() {
         return Vec::new();
     }
-    let mut all = vec![(Kind::Nodes, DEFAULT_USER)];
+    let ctl = files::settings(&folder.hosts[&blueprint.hosts[0].name], files::CTL);
+    let administrator = |key| match ctl.value(key) {
+        Some(user) if user == ADOPTED_ADMINISTRATOR => ADOPTED_ADMINISTRATOR,
+        _ => DEFAULT_USER,
+    };
+    let mut all = vec![(Kind::Nodes, administrator("user"))];
     match blueprint.sentinels {
         Some(_) => all.extend([
             (Kind::Nodes, "replica"),
             (Kind::Nodes, "sentinel"),
-            (Kind::Sentinels, DEFAULT_USER),
+            (Kind::Sentinels, administrator("sentinel-user")),
             (Kind::Sentinels, "peer"),
         ]),
         None => all.push((Kind::Nodes, "member")),

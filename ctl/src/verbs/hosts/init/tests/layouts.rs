@@ -134,7 +134,9 @@ fn stored_blueprints_open_whole_and_gain_no_field() {
         include_str!("../../../../../tests/stored/layouts/witness.json"),
         include_str!("../../../../../tests/stored/layouts/shards.json"),
     ] {
-        let again = files::stored(&serde_json::from_str(text).unwrap()).unwrap();
+        let again =
+            files::stored(&serde_json::from_str::<crate::folder::blueprint::Blueprint>(text).unwrap())
+                .unwrap();
         assert_eq!(again.parse::<serde_json::Value>().unwrap(), text.parse::<serde_json::Value>().unwrap());
     }
 }
