@@ -63,7 +63,7 @@ systemd-tmpfiles --create redoubt.conf ||
 # The argument is 0 for a removal. In one call systemd keeps the units' order, so a master can hand over first.
 if [ "$1" = 0 ] && [ -d /run/systemd/system ]; then
     systemctl stop 'redoubt-node@*.service' redoubt-sentinel.service 'redoubt-vip-agent.*' 'redoubt-backup*' \
-        redoubt-archive.service || true
+        'redoubt-archive*.service' || true
     # The agent's rules in the kernel would keep other programs from using the virtual IP until the next boot.
     [ ! -e /etc/redoubt/vip-hook.yaml ] || redoubt-vip-hook uninstall >/dev/null || true
 fi
@@ -73,8 +73,8 @@ fi
 if [ "$1" = 0 ]; then
     find /etc/systemd/system -lname '*/lib/systemd/system/redoubt-*' -delete
     rm -rf /var/lib/redoubt-deploy /var/lib/redoubt-rpms /etc/systemd/system/redoubt-.service.d/on-trial.conf
-    rm -f /etc/systemd/system/redoubt-archive.service.d/store.conf
-    rmdir /etc/systemd/system/redoubt-archive.service.d 2>/dev/null || true
+    rm -f /etc/systemd/system/redoubt-archive*.service.d/store.conf
+    rmdir /etc/systemd/system/redoubt-archive*.service.d 2>/dev/null || true
 fi
 [ ! -d /run/systemd/system ] || systemctl daemon-reload || true
 
