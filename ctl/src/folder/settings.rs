@@ -161,8 +161,12 @@ impl Settings {
     /// Removes the comments of each paragraph that has lost all the settings which it has in `earlier`.
     pub fn drop_emptied_paragraphs(&mut self, earlier: &str) {
         let text_of = |lines: &[Line]| String::from_iter(lines.iter().map(|line| line.text.as_str()));
-        let stays =
-            |lines: &&[Line]| lines.iter().any(|it| it.key.is_some()) || earlier.contains(&text_of(lines));
+        let stays = |lines: &&[Line]| match lines.last() {
+            _ if lines.iter().any(|it| it.key.is_some()) => true,
+            Some(last) if last.text.trim().is_empty() => earlier.contains(&text_of(lines)),
+            // The last paragraph has no blank line that would show where it has ended.
+            _ => earlier.ends_with(&text_of(lines)),
+        };
         let paragraphs = self.lines.split_inclusive(|line| line.text.trim().is_empty());
         self.lines = paragraphs.filter(stays).flatten().cloned().collect();
     }

@@ -42,7 +42,7 @@ pub struct Arguments {
     /// Change the deployment that was made in this folder, with --memory, --http-port, --archive or the options under "How clients connect"
     #[arg(long, value_name = "FOLDER", requires = "Entrance", conflicts_with_all = ["Choices", "join", "replaces", "hosts", "witnesses"])]
     change: Option<PathBuf>,
-    /// Add the group that --group names to the hosts of this folder, with its own --mode, --memory and further choices
+    /// Add the group that --group names to this folder, with its own --mode and --memory
     #[arg(long, value_name = "FOLDER", conflicts_with_all = ["join", "change", "replaces", "hosts", "witnesses", "out", "serving_site"])]
     #[arg(conflicts_with_all = ["master_name", "authority", "no_tls", "no_passwords", "no_strict_trust"])]
     add_to: Option<PathBuf>,
