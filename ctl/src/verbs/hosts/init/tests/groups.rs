@@ -124,7 +124,9 @@ fn a_new_host_and_new_certificates_reach_all_groups() {
         );
     }
     let differences = files::settings(old, SENTINEL).differences(&files::settings(new, SENTINEL));
-    assert_eq!(Vec::from_iter(differences.iter().map(|key| &*key.name)), ["bind", "bind-source-addr"]);
+    // A host that joins a cache does not list its own node.
+    let expected = ["bind", "bind-source-addr", "sentinel known-replica cache"];
+    assert_eq!(Vec::from_iter(differences.iter().map(Key::to_string)), expected);
     assert!(
         whole
             .values()
