@@ -12,6 +12,9 @@ use super::sites::{READS_WHEN_DOWN, SERVING_SITE};
 /// The comment above `appendfsync always`.
 pub const SYNCS_ALWAYS: &str = "A power cut costs this node no acknowledged write (docs/backups.md).";
 
+/// The user as whom this tool logs in on adopted members, whose `default` user is the applications'.
+pub const ADOPTED_ADMINISTRATOR: &str = "redoubtctl";
+
 const TLS_FOLDER: &str = "/etc/redoubt/tls";
 const SILENT_HOST: &str = "A node is replaced once its whole host has answered nothing for so many milliseconds (docs/dead-hosts.md).";
 /// From version 8 on, libraries expect the modules for search and JSON, which Redoubt does not have.
@@ -262,6 +265,11 @@ impl Writer<'_> {
                 ),
                 ["target-sync-replicas 1"],
             );
+        } else {
+            text.add(
+                "Replies wait for no replica, so a failover may lose the latest writes (docs/in-sync.md).",
+                ["target-sync-replicas 0"],
+            );
         }
         if blueprint.has_sites() {
             text.add(
@@ -413,7 +421,7 @@ impl Writer<'_> {
         let (blueprint, mut text) = (self.blueprint, Text::default());
         let all = joined(blueprint.hosts_beside(self.host).map(|host| json!(host.at(sentinels.port))), ", ");
         let mut lines = vec![format!("sentinels: [{all}]")];
-        if let Some(port) = blueprint.all_http_ports().last() {
+        if let Some(port) = blueprint.all_http_ports().nth(blueprint.ports.len() + 1) {
             lines
                 .extend([format!("http-port: {port}"), format!("http-bind: [{}]", json!(self.host.address))]);
         }
