@@ -335,9 +335,10 @@ mod tests {
             include_str!("../tests/stored/vip/outage.history"),
             include_str!("../tests/stored/vip/moved.history"),
             include_str!("../tests/stored/silent/dump.rdb.history"),
-            include_str!("../tests/stored/slow/dump.rdb.history")
+            include_str!("../tests/stored/slow/dump.rdb.history"),
+            include_str!("../tests/stored/automatic/dump.rdb.history")
         );
-        assert_eq!(stored.lines().count(), 14);
+        assert_eq!(stored.lines().count(), 15);
         for line in stored.lines() {
             assert_eq!(Record::parse(line.as_bytes()).map(|record| record.line()).as_deref(), Some(line));
             assert!((0..line.len()).all(|end| Record::parse(&line.as_bytes()[..end]).is_none()), "{line}");
