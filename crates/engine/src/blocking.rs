@@ -221,6 +221,7 @@ impl Engine {
         let before_room = self.running.room;
         self.give_room(&session, &mut reply);
         let (command, args) = (wait.command.command, wait.command.args());
+        let mark = self.effects.mark();
         let executed = match self.gates(&session, command, &args) {
             Ok(()) => {
                 let executed = self.call_in_room(&mut session, command, &args, &mut reply, Caller::Client);
@@ -240,6 +241,8 @@ impl Engine {
             debug_assert!(reply.buf.is_empty(), "who waits has no reply");
             session.wait = Some(wait);
         } else {
+            let kept = (!reply.is_cut()).then_some(&reply.buf[..]);
+            self.count_for_session(&mut session, Some(command), mark, kept);
             self.running.end_caching(&session);
             if wait.silent {
                 reply.buf.clear();
@@ -278,6 +281,9 @@ impl Engine {
     fn end_with(&mut self, session: &mut Session, wait: &KeyWait, mut reply: Reply) {
         if let Some(tracking) = session.tracking.as_mut().filter(|tracking| tracking.has_caching()) {
             Arc::make_mut(tracking).end_caching();
+        }
+        if let Some(binding) = &mut session.binding {
+            binding.answered(None);
         }
         if wait.silent {
             reply.buf.clear();

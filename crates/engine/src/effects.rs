@@ -12,6 +12,9 @@
 //! A replica discards a whole MULTI that holds a command which it does not know. Once a Valkey has followed the node,
 //! the effects that Valkey lacks therefore come after their unit, each as a unit of its own.
 
+mod notes;
+
+pub(crate) use notes::Mark;
 use redoubt_replication::stamps::Stamper;
 use redoubt_replication::stream::{Audience, Part, Stretch, join};
 use redoubt_wire::resp::value::encode_command;
@@ -39,6 +42,8 @@ pub struct Effects {
     pub(crate) has_unnamed: bool,
     /// The notes for an archive (`stamps.rs`).
     pub(crate) stamper: Stamper,
+    /// The place in `bytes` of the stamp that was appended last.
+    last_stamp: std::ops::Range<usize>,
     bytes: Vec<u8>,
     /// The position in `bytes` at which the open unit starts, and the number of effects that it holds.
     unit_start: usize,
@@ -198,6 +203,7 @@ impl Effects {
         if self.stamper.is_ready() && self.wanted && !self.own {
             let start = self.bytes.len();
             self.stamper.write(&mut self.bytes);
+            self.last_stamp = start..self.bytes.len();
             self.count(start);
             self.finish_bare();
         }

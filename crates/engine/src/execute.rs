@@ -196,7 +196,7 @@ impl Batch<'_> {
         let session = self.session.as_mut().expect("a batch holds its session until it is dropped");
         let (start, cache) = (reply.buf.len(), &mut VerdictCache::disabled());
         self.engine.give_room(session, reply);
-        let executed = self.engine.step(session, &self.began, cache, args, reply, &mut self.silent);
+        let executed = self.engine.take_request(session, &self.began, cache, args, reply, &mut self.silent);
         self.finish(executed, start, reply);
         executed
     }
@@ -245,7 +245,8 @@ impl Batch<'_> {
                     &on_heap
                 }
             };
-            let executed = engine.step(session, &self.began, &mut cache, args, reply, &mut self.silent);
+            let executed =
+                engine.take_request(session, &self.began, &mut cache, args, reply, &mut self.silent);
             if !cache.is_valid() {
                 last = executed;
                 break;
@@ -319,6 +320,60 @@ impl Batch<'_> {
 }
 
 impl Engine {
+    /// Takes one request of a client to its reply.
+    #[inline(always)]
+    fn take_request<'a>(
+        &mut self,
+        session: &mut Session,
+        began: &Beginning,
+        cache: &mut VerdictCache<'a>,
+        args: &[&'a [u8]],
+        reply: &mut Reply,
+        silent: &mut bool,
+    ) -> Executed {
+        match session.binding {
+            None => self.step(session, began, cache, args, reply, silent),
+            Some(_) => self.step_for_proxy(session, began, cache, args, reply, silent),
+        }
+    }
+
+    /// [`Engine::step`] for a connection that carries a proxy's session (`resume.rs`).
+    #[inline(never)]
+    fn step_for_proxy<'a>(
+        &mut self,
+        session: &mut Session,
+        began: &Beginning,
+        cache: &mut VerdictCache<'a>,
+        args: &[&'a [u8]],
+        reply: &mut Reply,
+        silent: &mut bool,
+    ) -> Executed {
+        if self.intercept(session, args, reply) {
+            // A frame may have no reply, which the driver notices only at the end of a run.
+            cache.clear();
+            return Executed::Done;
+        }
+        let (mark, start, holes) = (self.effects.mark(), reply.buf.len(), self.running.holes.len());
+        // A note needs the whole reply of a write, so that leaves no long string to the driver.
+        let lendable_bytes = self.running.lendable_bytes;
+        let may_lend = called(session, args[0]).is_some_and(|command| command.is_plain_read);
+        self.running.lendable_bytes = if may_lend { lendable_bytes } else { 0 };
+        let executed = self.step(session, began, cache, args, reply, silent);
+        if !may_lend {
+            self.running.lendable_bytes = lendable_bytes;
+        }
+        if executed == Executed::Done {
+            let is_whole = self.running.holes.len() == holes && !reply.is_cut() && reply.buf.len() > start;
+            self.count_for_session(
+                session,
+                session.last_command,
+                mark,
+                is_whole.then(|| &reply.buf[start..]),
+            );
+        }
+        executed
+    }
+
     /// Takes one command of a client from its arguments to its reply. A duty of every command belongs here; one that no plain command
     /// can cause belongs into [`Engine::admit`] or [`Engine::follow_session`], which a cached verdict skips.
     #[inline(always)]

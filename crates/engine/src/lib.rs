@@ -62,6 +62,7 @@ mod removal;
 pub mod replication;
 pub mod request;
 pub mod resharding;
+mod resume;
 pub mod room;
 pub mod scripts;
 pub mod session;
@@ -228,6 +229,9 @@ impl Engine {
         self.clients.unwatch_all(&mut session);
         self.clients.drop_wait(&mut session);
         self.clients.holds.forget(id);
+        if let Some(binding) = &session.binding {
+            self.replication.feed.sessions.release(binding, id);
+        }
         self.forget_takeover(id);
         self.set_tracking(&mut session, None);
         self.clients.unsubscribe_all(&mut session);

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use redoubt_replication::feed::ReplicaId;
 use redoubt_replication::options::ReplicaOptions;
+use redoubt_replication::sessions::Binding;
 use redoubt_wire::acl::User;
 use redoubt_wire::resp::reply::Protocol;
 use redoubt_wire::session::tracking::Tracking;
@@ -148,6 +149,8 @@ pub struct Session {
     pub(crate) unanswered: Vec<u64>,
     /// A command of the client's current pipeline was refused for lack of room, so its further writes are too.
     pub was_refused: bool,
+    /// The session of a proxy that this connection carries (`resume.rs`).
+    pub(crate) binding: Option<Box<Binding>>,
     /// Bytes of unparsed requests and of unsent replies, as the driver last reported them.
     pub buffers: Buffers,
 }
@@ -221,6 +224,7 @@ impl Session {
             unread: None,
             unanswered: Vec::new(),
             was_refused: false,
+            binding: None,
             buffers: Buffers::default(),
         }
     }

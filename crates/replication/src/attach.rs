@@ -68,6 +68,7 @@ impl Feed {
             let replid = if before_backlog.is_empty() { replid } else { current.as_str().as_bytes() };
             if let Some(reader) = self.try_partial(&replica.name(), replid, offset) {
                 self.stats.partial_ok += 1;
+                self.sessions.note_attachment();
                 self.next_id += 1;
                 let bytes = match replica.options.capabilities.psync2 {
                     true => format!("+CONTINUE {}\r\n", self.lineage.replid()).into_bytes(),

@@ -205,6 +205,8 @@ pub struct Feed {
     pub insync: Member,
     /// The last news of the archiver, on a master with `repl-stamps`.
     pub archiving: Option<super::stamps::Archiving>,
+    /// The sessions of proxies, which this node holds as a master or has read in the stream.
+    pub sessions: super::sessions::Sessions,
     pub(super) config: FeedConfig,
     pub(super) lineage: Lineage,
     /// The stream of all writes, shared by its readers.
@@ -252,6 +254,7 @@ impl Feed {
             lineage,
             insync: Member::new(0, CopyId(rng.next_u64()), true, Settings::default(), Terms::default()),
             archiving: None,
+            sessions: Default::default(),
             config,
             stream: Arc::default(),
             filed: false,
@@ -454,6 +457,7 @@ impl Feed {
     pub(super) fn drop_history(&mut self, now_ms: u64) {
         self.renew_copy();
         self.insync.set_data_epoch(0);
+        self.sessions.drop_history();
         self.disconnect_replicas(now_ms);
         (self.backlog, self.refill) = (None, None);
     }

@@ -14,6 +14,7 @@ impl Replication {
             guarded: self.feed.is_guarded(),
             forgot: self.feed.has_forgotten(),
             restored: self.feed.is_restored(),
+            sessions: (self.feed.sessions.count(), self.feed.sessions.bytes()),
             write_delay_ms: self.feed.write_delay_ms(),
             upstream: self.link.as_ref().map(|link| self.upstream_info(now_ms, link, settings)),
             connected_replicas: self.feed.replica_count(),

@@ -162,6 +162,8 @@ pub struct ReplicationInfo {
     pub restored: bool,
     /// The delay imposed on writers for a replica that is far behind, in ms.
     pub write_delay_ms: u64,
+    /// `proxy_sessions` and `proxy_sessions_bytes`, which are shown only if there are any.
+    pub sessions: (usize, usize),
     /// The fields about the master; set only on a replica.
     pub upstream: Option<UpstreamInfo>,
     /// The number of replicas, including those without a line of their own in INFO.
@@ -212,6 +214,10 @@ impl ReplicationInfo {
         }
         if self.write_delay_ms > 0 {
             field("repl_write_delay_ms", &self.write_delay_ms);
+        }
+        if let (count @ 1.., bytes) = self.sessions {
+            field("proxy_sessions", &count);
+            field("proxy_sessions_bytes", &bytes);
         }
         field("master_failover_state", &self.failover.as_str());
         field("master_replid", &self.replid);
@@ -308,6 +314,7 @@ mod tests {
             forgot: false,
             restored: false,
             write_delay_ms: 0,
+            sessions: (0, 0),
             upstream: None,
             connected_replicas: 2,
             good_replicas: Some(1),

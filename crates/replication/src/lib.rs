@@ -96,6 +96,7 @@ pub mod retry;
 pub mod role;
 mod schedule;
 pub mod second;
+pub mod sessions;
 pub mod stamps;
 pub mod stream;
 mod unit;

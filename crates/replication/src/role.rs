@@ -214,6 +214,7 @@ impl Replication {
     /// driver unblocks its blocked clients if we were a master.
     pub fn follow(&mut self, now_ms: u64, config: LinkConfig) {
         self.may_differ = self.may_differ();
+        self.feed.sessions.demote();
         self.note_link_ends();
         let resumable = match self.link.take() {
             Some(old) => self.part(old),
@@ -293,6 +294,7 @@ impl Replication {
         let feed = &mut self.feed;
         feed.upstream = Upstream::None;
         feed.insync.promoted();
+        feed.sessions.promote(feed.lineage.offset());
         match continues {
             true => feed.lineage.shift(&mut feed.rng),
             // Our data do not match the old history: they differ, or were dropped for a payload that never arrived in
@@ -437,6 +439,7 @@ impl Replication {
     /// (swapdb) they are served until the new are complete.
     pub fn load_starting(&mut self, now_ms: u64, replaces: bool) {
         self.load_is_incomplete = false;
+        self.feed.sessions.drop_history();
         if replaces {
             self.drop_history(now_ms);
             self.feed.log(Level::Notice, "MASTER <-> REPLICA sync: Flushing old data".into());
@@ -501,6 +504,7 @@ impl Replication {
         let command = self.stream.command()?;
         self.ack_after_unit |= command.wants_ack;
         self.unit.add(&command.args, from);
+        self.feed.sessions.follow(&command.args);
         Some(command)
     }
 
@@ -513,6 +517,7 @@ impl Replication {
         let part = Part { selects_again, ..Part::new(audience, from, selected.or(from)) };
         let bytes = self.stream.finish_unit();
         let offset = self.feed.append_parts(now_ms, bytes, &[Stretch { part, end: bytes.len() }]);
+        self.feed.sessions.applied(&self.feed.lineage);
         if std::mem::take(&mut self.ack_after_unit) {
             self.with_link(ReplicaLink::request_ack);
         }

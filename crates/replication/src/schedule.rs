@@ -189,6 +189,7 @@ impl Feed {
         self.snapshot.phase =
             Phase::Running(Running { to_sockets, filter, replid, position, aborted: false });
         self.select_needed = true;
+        self.sessions.note_attachment();
         let takers: Vec<ReplicaId> = self
             .replicas
             .iter()

@@ -23,6 +23,7 @@ pub mod quoting;
 pub mod rates;
 pub mod replace;
 pub mod resp;
+pub mod resume;
 pub mod secret;
 pub mod service;
 pub mod session;

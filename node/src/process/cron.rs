@@ -58,6 +58,7 @@ pub async fn run(shared: Arc<Shared>, mut alarm: Alarm) {
             close_idle(&mut core, now_ms);
             if std::mem::replace(&mut checked_second, now_ms / 1000) != now_ms / 1000 {
                 core.engine.close_unproven(now_ms);
+                core.engine.end_orphaned_sessions();
             }
             core.evict_clients();
             core.engine.clients.sessions.age_peaks(clock::monotonic_ms());

@@ -108,6 +108,7 @@ impl Feeding {
 pub(crate) fn feed_replicas(shared: &Shared, core: &mut Core) -> bool {
     let mut fed = !core.engine.effects.is_empty();
     core.engine.settle_stream();
+    fed |= core.engine.repeat_sessions();
     follow_file(shared, core);
     if core.engine.replication.link().is_some() {
         let fsynced = fsynced(core);

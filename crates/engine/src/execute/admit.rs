@@ -5,6 +5,7 @@
 
 use redoubt_wire::resp::http::is_http;
 use redoubt_wire::resp::reply::Reply;
+use redoubt_wire::resume::Frame;
 
 use super::Executed;
 use crate::Engine;
@@ -36,6 +37,10 @@ impl Engine {
             Ok(command) => command,
             Err(_) if is_http(args[0]) => {
                 self.end_http(session);
+                return Err(Executed::Done);
+            }
+            Err(_) if let Some(Frame::Open(id, at)) = Frame::parse(args) => {
+                self.open_session(session, id, at, reply);
                 return Err(Executed::Done);
             }
             Err(error) => {

@@ -273,6 +273,8 @@ const OWN_SAME: &[&str] = &[
     "replica_may_differ",
     "replica_keys_differ",
     "min_slaves_good_slaves",
+    "proxy_sessions",
+    "proxy_sessions_bytes",
     "insync_epoch",
     "insync_promised",
     "insync_replicas",

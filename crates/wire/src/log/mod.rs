@@ -140,6 +140,8 @@ pub enum Role {
     Child = b'C',
     /// An agent that holds virtual IP addresses. Redis has none.
     Agent = b'V',
+    /// A proxy beside an application. Redis has none.
+    Proxy = b'P',
 }
 
 /// The format of log lines.

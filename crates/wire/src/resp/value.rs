@@ -165,13 +165,20 @@ impl Decoder {
     /// # Errors
     /// Bytes that are not RESP, or beyond the limits. The connection is then of no more use.
     pub fn decode(&mut self, buf: &[u8]) -> Result<Option<(Value, usize)>, ProtocolError> {
-        if !self.scan(buf).map_err(|what| ProtocolError::InvalidReply { what, offset: self.pos })? {
-            return Ok(None);
-        }
-        let len = std::mem::take(&mut self.pos);
+        let Some(len) = self.measure(buf)? else { return Ok(None) };
         let value =
             build(&mut &buf[..len]).map_err(|what| ProtocolError::InvalidReply { what, offset: 0 })?;
         Ok(Some((value, len)))
+    }
+
+    /// Like [`Decoder::decode`], for a caller that only passes the value on, and needs only its length.
+    ///
+    /// # Errors
+    /// As for [`Decoder::decode`].
+    pub fn measure(&mut self, buf: &[u8]) -> Result<Option<usize>, ProtocolError> {
+        let is_whole =
+            self.scan(buf).map_err(|what| ProtocolError::InvalidReply { what, offset: self.pos })?;
+        Ok(is_whole.then(|| std::mem::take(&mut self.pos)))
     }
 
     /// Moves `pos` to the end of the value; false if its end is not there yet.

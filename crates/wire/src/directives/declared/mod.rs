@@ -17,7 +17,7 @@ use std::path::Path;
 
 pub use file::{Store, Stored, check_state, refuse_stray_state, with_ending};
 pub use ledger::{Ledger, Wait, is_user};
-pub use passwords::read_passwords;
+pub use passwords::{read_password, read_passwords};
 
 use super::{ConfigError, Directive, Sources, parse_text};
 

@@ -25,7 +25,7 @@ pub fn read_passwords(directives: &[Directive]) -> Result<Vec<Directive>, Config
     let (mut filled, mut errors, is_allowed) = (directives.to_vec(), Vec::new(), is_on(directives));
     for (directive, written) in filled.iter_mut().zip(directives) {
         let read = |name: &[u8]| match is_allowed {
-            true => read(Path::new(OsStr::from_bytes(name)), &written.origin.file),
+            true => read_password(Path::new(OsStr::from_bytes(name)), &written.origin.file),
             false => Err(format!(
                 "A password file needs '{DIRECTIVE} yes', or a rewrite would copy the password into this file."
             )),
@@ -62,7 +62,10 @@ fn fill(directive: &mut Directive, read: impl Fn(&[u8]) -> Result<Vec<u8>, Strin
 }
 
 /// The password in the file `name`, which the configuration file `named_in` names.
-fn read(name: &Path, named_in: &Path) -> Result<Vec<u8>, String> {
+///
+/// # Errors
+/// A sentence that says why the file has no password, and what to do.
+pub fn read_password(name: &Path, named_in: &Path) -> Result<Vec<u8>, String> {
     let credential = std::env::var_os("CREDENTIALS_DIRECTORY").map(|folder| Path::new(&folder).join(name));
     let path =
         credential.filter(|path| path.exists()).unwrap_or_else(|| from_start(named_in).with_file_name(name));

@@ -1,0 +1,75 @@
+//! The bounds of the table, and its notes as bytes. The proxy's simulator checks the rules.
+
+use proptest::prelude::*;
+
+use super::*;
+
+const START: Position = Position { received: 0, next: 1 };
+
+fn key(number: u32) -> Key {
+    Key(u128::from(number).to_be_bytes())
+}
+
+/// Opens a session and has its first command write, with this reply.
+fn write(table: &mut Sessions, number: u32, reply: &[u8]) -> (Binding, Vec<u8>) {
+    let mut binding = table.open(key(number), number.into(), START, &mut Vec::new()).binding;
+    let mut note = Vec::new();
+    table.wrote(&mut binding, Some(reply), Write { history: History(1), bytes: 20 }, &mut note);
+    (binding, note)
+}
+
+fn verdict(table: &mut Sessions, number: u32) -> Verdict {
+    table.open(key(number), 0, Position { received: 0, next: 2 }, &mut Vec::new()).verdict
+}
+
+#[test]
+fn a_full_table_drops_the_sessions_that_were_idle_for_longest() {
+    let (mut table, reply) = (Sessions::default(), vec![b'x'; 1 << 20]);
+    for number in 0..70 {
+        write(&mut table, number, &reply);
+        assert!(table.bytes() <= TABLE_BYTES);
+    }
+    assert_eq!(verdict(&mut table, 0), Verdict::Doubt);
+    assert_eq!(verdict(&mut table, 69), Verdict::Known(reply));
+}
+
+#[test]
+fn a_reply_beyond_the_bound_leaves_its_write_in_doubt() {
+    let mut table = Sessions::default();
+    let (_, note) = write(&mut table, 1, &vec![b'x'; SESSION_BYTES + 1]);
+    assert!(note.len() < 200);
+    assert_eq!(verdict(&mut table, 1), Verdict::Doubt);
+}
+
+#[test]
+fn a_long_reply_goes_as_soon_as_the_proxy_has_it() {
+    let mut table = Sessions::default();
+    let (mut binding, _) = write(&mut table, 1, &vec![b'x'; 2 * IDLE_BYTES]);
+    let mut note = Vec::new();
+    table.advance(&mut binding, Position { received: 1, next: 2 }, &mut note);
+    assert_eq!(table.bytes(), ENTRY_BYTES);
+    assert!(!note.is_empty(), "the replicas have to learn of it");
+}
+
+#[test]
+fn only_a_session_without_a_connection_expires() {
+    let mut table = Sessions::default();
+    let (binding, _) = write(&mut table, 1, b":1\r\n");
+    write(&mut table, 2, b":2\r\n");
+    table.release(&binding, 1);
+    for (now_ms, count) in [(5, 2), (ORPHAN_MS, 2), (ORPHAN_MS + 5, 1), (9 * ORPHAN_MS, 1)] {
+        table.end_orphans(now_ms, &mut Vec::new());
+        assert_eq!(table.count(), count);
+    }
+    assert_eq!(verdict(&mut table, 2), Verdict::Known(b":2\r\n".into()));
+}
+
+proptest! {
+    #[test]
+    fn no_note_causes_a_panic(text in prop::collection::vec(prop_oneof![Just(0u8), Just(1), Just(255)], 0..70)) {
+        let mut table = Sessions::default();
+        table.follow(&[b"REPLCONF", b"capa", b"session", b"capa", &text]);
+        table.applied(&Lineage::new(&mut <rand::rngs::StdRng as rand::SeedableRng>::seed_from_u64(1)));
+        prop_assert!(table.count() <= 1);
+    }
+}
