@@ -84,6 +84,11 @@ pub fn ctl_built(asked: Option<PathBuf>) -> Result<PathBuf> {
     given_or_built(asked, "redoubtctl")
 }
 
+/// Redoubt's proxy, rebuilt as by [`Binaries::locate_and_build`].
+pub fn proxy_built() -> Result<PathBuf> {
+    given_or_built(None, "redoubt-proxy")
+}
+
 /// A command for a `redoubtctl` with this configuration, and with none of the user's settings.
 pub fn ctl_command(program: &Path, configuration: &Path) -> Command {
     let mut command = Command::new(program);

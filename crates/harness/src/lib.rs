@@ -37,6 +37,7 @@ pub mod peers;
 pub mod ports;
 pub mod process;
 pub mod procfs;
+pub mod proxy;
 pub mod scratch;
 pub mod server;
 pub mod standing;

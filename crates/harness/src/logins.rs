@@ -72,6 +72,14 @@ pub fn register(folder: &Path, nodes: &[SocketAddr], sentinels: &[SocketAddr]) -
     Ok(Registered([nodes, sentinels].concat()))
 }
 
+/// Registers a proxy, which takes the passwords of the node at `behind`, and no TLS.
+pub fn register_proxy(addr: SocketAddr, behind: SocketAddr) -> Registered {
+    let logins = [User::Administrator, User::Application]
+        .map(|user| Login { certificates: None, ..Login::at(behind, user) });
+    KNOWN.lock().insert(addr, logins);
+    Registered(vec![addr])
+}
+
 impl Drop for Registered {
     fn drop(&mut self) {
         KNOWN.lock().retain(|addr, _| !self.0.contains(addr));

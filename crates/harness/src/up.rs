@@ -49,6 +49,13 @@ pub async fn up(mut scenario: Scenario, system: System, scratch: Scratch, extras
         Mode::Sentinel => under_sentinels(&stage, &application, is_from_init),
         Mode::Cluster => in_a_cluster(&stage, &application, is_from_init).await,
     }
+    if let Some(proxy) = stage.proxy() {
+        let user = if application.password_file.is_some() { " --user application" } else { "" };
+        println!(
+            "Through the proxy, which hides every failover:\n  redis-cli -p {}{user}",
+            proxy.addr().port()
+        );
+    }
     if is_from_init {
         let file = shell_word(&stage.ctl_file());
         println!(

@@ -6,7 +6,9 @@ use clap::Args;
 
 use super::args::{DeploymentArgs, InitArgs, count};
 use crate::compare::results::Mode;
+use crate::compare::scenario::Clients;
 use crate::scratch::Scratch;
+use crate::traffic::Kind;
 use crate::{LabError, Result, up};
 
 #[derive(Args, Debug)]
@@ -32,6 +34,9 @@ pub struct UpArgs {
     /// Archive all writes in a folder, so that `redoubtctl restore` can go back to any moment
     #[arg(long, requires = "init")]
     archive: bool,
+    /// Start redoubt-proxy too, for one master, and print its address
+    #[arg(long, requires = "init")]
+    proxy: bool,
     /// Start a server again this long after it was killed [default: never]
     #[arg(long, value_name = "MS")]
     restart_after_ms: Option<u64>,
@@ -70,6 +75,7 @@ pub async fn run(args: UpArgs) -> Result<()> {
         node_config,
         console,
         archive,
+        proxy,
         restart_after_ms,
     } = args;
     match mode {
@@ -80,6 +86,10 @@ pub async fn run(args: UpArgs) -> Result<()> {
     scenario.node_config = node_config;
     scenario.cluster.masters = masters.unwrap_or(scenario.cluster.masters);
     scenario.sentinel.sentinels = sentinels.unwrap_or(scenario.sentinel.sentinels);
+    if proxy {
+        (scenario.sentinel.clients, scenario.cluster.clients) =
+            (Clients::usual(Kind::Proxy), Clients::usual(Kind::Proxy));
+    }
     init.apply(&deployment, &mut scenario)?;
     if sentinels.is_some_and(|sentinels| sentinels != scenario.sentinel.sentinels) {
         return Err(LabError::Other(

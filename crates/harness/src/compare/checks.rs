@@ -66,6 +66,14 @@ impl Scenario {
     pub(super) fn check_init(&self) -> Result<(), String> {
         let Scenario { sentinel, cluster, .. } = self;
         let refuse = |why: &str| Err(why.to_string());
+        for mode in self.modes.iter().copied().filter(|mode| self.has_proxy(*mode)) {
+            if !self.init || self.size(mode).0 > 1 {
+                return refuse("a proxy needs `init: true`, and in a cluster `masters: 1`");
+            }
+            if self.clients(mode).iter().any(|clients| clients.kind == Kind::Proxy && clients.cut_off) {
+                return refuse("the proxy runs on the lab's own host, so remove `cut-off` from its clients");
+            }
+        }
         if !self.init {
             return match (self.init_options.is_empty(), cluster.hosts) {
                 (false, _) => refuse("init-options: add `init: true`"),
@@ -172,7 +180,7 @@ impl Scenario {
             within(&format!("the length of {key}"), self.clients(mode).len() as u64, 1, 6)?;
             for (index, clients) in self.clients(mode).iter().enumerate() {
                 within(&format!("{key}[{index}].count"), clients.count as u64, 1, 9_000)?;
-                let suits_both = matches!(clients.kind, Kind::Plain | Kind::Reader);
+                let suits_both = matches!(clients.kind, Kind::Plain | Kind::Reader | Kind::Proxy);
                 if !suits_both && (clients.kind == Kind::Cluster) != (mode == Mode::Cluster) {
                     return Err(format!(
                         "{key}[{index}].kind: `{}` belongs to the other mode",

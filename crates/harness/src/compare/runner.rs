@@ -11,7 +11,7 @@ use super::results::{Mode, Round, late_warning};
 use super::round::{MEASURED_FILE, Measured, ORDER_FILE, Order, VERB, WORKLOAD_FILE};
 use super::scenario::{Mover, Scenario};
 use super::schedule::Action;
-use crate::binaries::{ctl_built, find_in_path, vip_hook_built};
+use crate::binaries::{ctl_built, find_in_path, proxy_built, vip_hook_built};
 use crate::error::{LabError, Result};
 use crate::json::{read_json, write_compact, write_json};
 use crate::netns;
@@ -285,6 +285,11 @@ pub fn prepare(orders: &[&Order]) -> Result<Location> {
     if let Some(order) = orders.iter().find(|order| order.scenario.init) {
         ctl_built(None)?;
         order.system.ctl()?;
+    }
+    if orders.iter().any(|order| order.scenario.has_proxy(order.mode)) && !proxy_built()?.is_file() {
+        return Err(LabError::Other(
+            "these clients need redoubt-proxy beside this program: build or install it".into(),
+        ));
     }
     let isolating = if hosts { netns::isolating_prefix()? } else { Vec::new() };
     Ok(Location { prefix: [vec![format!("PATH={path}")], isolating].concat(), ..Location::default() })

@@ -416,6 +416,10 @@ impl Scenario {
         self.clients(mode).iter().any(|clients| clients.kind == Kind::VirtualAddress)
     }
 
+    pub fn has_proxy(&self, mode: Mode) -> bool {
+        self.clients(mode).iter().any(|clients| clients.kind == Kind::Proxy)
+    }
+
     /// How many masters, nodes and Sentinels there are.
     pub fn size(&self, mode: Mode) -> (usize, usize, usize) {
         let (masters, nodes, sentinels) = self.size_of_site(mode);

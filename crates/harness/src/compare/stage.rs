@@ -29,7 +29,9 @@ use crate::cluster::{self, Cluster};
 use crate::deployment::{self, Deployment, MASTER_NAME};
 use crate::error::{LabError, Result};
 use crate::fault::ShortTimeouts;
+use crate::logins::{Registered, register_proxy};
 use crate::process::Process;
+use crate::proxy::Proxy;
 use crate::scratch::Scratch;
 use crate::server::{Server, ServerSpec, word};
 use crate::traffic::{Group, Kind, Queue, Replay, Traffic};
@@ -46,6 +48,8 @@ pub struct Stage {
     /// The agent's program, if agents move a virtual address.
     pub(super) hook: Option<PathBuf>,
     has_virtual_address: bool,
+    /// The proxy on the lab's own host, if clients use one.
+    proxy: Option<(Proxy, Registered)>,
     /// For each shard, the node that was last seen as its master.
     pub masters: Vec<usize>,
     pub hosts: Hosts,
@@ -109,8 +113,17 @@ impl Stage {
             }
         };
         let (agents, masters) = (HashMap::new(), (0..shards).collect());
-        let mut stage =
-            Stage { servers, agents, hook, has_virtual_address, masters, hosts, seats, from_init };
+        let mut stage = Stage {
+            servers,
+            agents,
+            hook,
+            has_virtual_address,
+            proxy: None,
+            masters,
+            hosts,
+            seats,
+            from_init,
+        };
         if scenario.has(Action::ClockJump) || scenario.watches_disks() {
             stage.servers().try_for_each(|(_, server)| takes_libraries(server))?;
         }
@@ -118,6 +131,12 @@ impl Stage {
         stage.whole(cluster::LIMIT.max(Duration::from_millis(scenario.recovery_ms))).await?;
         if scenario.dataset.keys > 0 {
             stage.fill(scenario.dataset).await?;
+        }
+        if scenario.has_proxy(order.mode) {
+            let file = folder.join(init::OUTPUT).join("application/proxy.conf");
+            let proxy = Proxy::start(vec![file.display().to_string()], folder).await?;
+            let login = register_proxy(proxy.addr(), stage.nodes()[0].addr());
+            stage.proxy = Some((proxy, login));
         }
         Ok(stage)
     }
@@ -130,6 +149,7 @@ impl Stage {
             agents: HashMap::new(),
             hook: None,
             has_virtual_address: false,
+            proxy: None,
             masters: (0..shards).collect(),
             seats: (0..hosts.count).collect(),
             hosts,
@@ -137,6 +157,11 @@ impl Stage {
         };
         stage.whole(Duration::from_millis(order.scenario.recovery_ms)).await?;
         Ok(stage)
+    }
+
+    /// The proxy, if the scenario's clients use one.
+    pub fn proxy(&self) -> Option<&Proxy> {
+        self.proxy.as_ref().map(|(proxy, _)| proxy)
     }
 
     /// The file with which `redoubtctl` reaches a deployment from `init`.
@@ -220,10 +245,10 @@ impl Stage {
         Group {
             kind: clients.kind,
             clients: clients.count,
-            masters: if clients.kind == Kind::VirtualAddress {
-                vec![self.hosts.virtual_address()]
-            } else {
-                self.master_addrs()
+            masters: match (clients.kind, self.proxy()) {
+                (Kind::VirtualAddress, _) => vec![self.hosts.virtual_address()],
+                (Kind::Proxy, Some(proxy)) => vec![proxy.addr()],
+                _ => self.master_addrs(),
             },
             host: self.hosts.far().filter(|_| clients.cut_off),
         }

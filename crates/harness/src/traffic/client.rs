@@ -144,7 +144,7 @@ impl Links {
             Kind::VirtualAddress => {
                 node = resolve(&host_behind(&mut connection, node).await?, node.port()).await.unwrap_or(node);
             }
-            Kind::Cluster | Kind::Plain | Kind::Reader => {}
+            Kind::Cluster | Kind::Proxy | Kind::Plain | Kind::Reader => {}
         }
         Ok((connection, node))
     }

@@ -101,6 +101,9 @@ pub enum Kind {
     Cluster,
     /// It knows one address, which moves with the master.
     VirtualAddress,
+    /// It knows only a `redoubt-proxy` on its own host.
+    #[value(skip)]
+    Proxy,
     /// It stays with the master of the start.
     #[value(skip)]
     Plain,

@@ -38,6 +38,7 @@ const FOR_BOTH_MODES: [(&str, &str); 13] = templates![
 ];
 /// These job queues do not work with a cluster.
 const FOR_SENTINELS: [(&str, &str); 2] = templates!["celery_config.py", "sidekiq.rb"];
+const FOR_ONE_MASTER: [(&str, &str); 1] = templates!["proxy.conf"];
 const FOR_HAPROXY: [(&str, &str); 1] = templates!["haproxy.cfg"];
 
 /// The name and the text of each file.
@@ -45,6 +46,9 @@ pub fn files(blueprint: &Blueprint) -> impl Iterator<Item = (&'static str, Strin
     let mut all = Vec::from(FOR_BOTH_MODES);
     if blueprint.sentinels.is_some() {
         all.extend(FOR_SENTINELS);
+    }
+    if blueprint.sentinels.is_some() || blueprint.is_one_shard() {
+        all.extend(FOR_ONE_MASTER);
     }
     if blueprint.suits_haproxy() {
         all.extend(FOR_HAPROXY);
@@ -110,6 +114,10 @@ impl Filler<'_> {
             "pop_timeout_secs" => POP_TIMEOUT_SECS.max(timeout_ms.div_ceil(1000)).to_string(),
             "scheme" => if blueprint.tls { "rediss" } else { "redis" }.into(),
             "urls" => joined(self.addresses().map(|address| self.url(address)), ","),
+            "sources" => {
+                let directive = if blueprint.sentinels.is_some() { "sentinel" } else { "cluster-node" };
+                joined(self.addresses().map(|at| format!("{directive} {} {}", at.ip(), at.port())), "\n")
+            }
             "servers" => {
                 let (port, checks) = (blueprint.ports[0], blueprint.http_port.unwrap_or_default());
                 let line = |host: &Host| format!("    server {} {} port {checks}", host.name, host.at(port));

@@ -1,0 +1,16 @@
+//! `redoubt-proxy` in front of real servers. Its simulator has the rare orders; these tests show that the proxy's driver and the
+//! nodes do their parts.
+//!
+//! `REDOUBT_PROXY_FAULTS` sets the number of faults under load.
+
+mod commands;
+mod failovers;
+#[path = "../interpreters/mod.rs"]
+#[allow(dead_code)] // These tests keep their scripts beside them.
+mod interpreters;
+mod libraries;
+mod limits;
+mod line;
+mod peers;
+mod site;
+mod state;
