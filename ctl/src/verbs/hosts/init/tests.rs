@@ -66,7 +66,7 @@ fn secrets_are_private_and_the_authoritys_key_reaches_no_host() {
     files.remove(&folder.path().join(crate::folder::seen::SEEN)).unwrap();
     let key = files.remove(&folder.path().join("ca.key")).unwrap();
     assert!(
-        files.len() == 4 + 15 + 3 * 8 && files.values().all(|text| !text.contains(&key)),
+        files.len() == 4 + 16 + 3 * 8 && files.values().all(|text| !text.contains(&key)),
         "{:?}",
         files.keys()
     );
