@@ -134,7 +134,7 @@ fn every_program_has_a_manual_page_and_completion() {
     for writer in ["redoubt-lab", "redoubt-vip-hook", "redoubtctl"] {
         says(writer, &["write-pages", scratch.path().to_str().unwrap()]);
     }
-    for name in PROGRAMS.into_iter().chain(["redoubtctl"]) {
+    for name in PROGRAMS.into_iter().chain(["redoubtctl", "redoubt-proxy"]) {
         for file in [
             format!("bash-completion/completions/{name}.bash"),
             format!("zsh/site-functions/_{name}"),

@@ -1,7 +1,7 @@
-//! `write-pages FOLDER`, with which `make install` gets the manual pages and the shells' completion of the three servers.
+//! `write-pages FOLDER`, with which `make install` gets the manual pages and the shells' completion of the four servers.
 //!
-//! It is no verb of the command line, since the shells would offer it even if it were hidden. Nodes and Sentinels read
-//! their command line as Redis's programs do, where every directive is an option, so theirs is described here.
+//! It is no verb of the command line, since the shells would offer it even if it were hidden. Nodes, Sentinels and proxies
+//! read their command line as Redis's programs do, where every directive is an option, so theirs is described here.
 
 use std::path::Path;
 use std::process::ExitCode;
@@ -11,7 +11,7 @@ use redoubt_vip_hook::cli::{self, help};
 
 /// Writes the pages into a folder that is laid out like `/usr/share`.
 pub fn write(share: &Path) -> ExitCode {
-    for program in [cli::command(), node(), sentinel()] {
+    for program in [cli::command(), node(), sentinel(), proxy()] {
         if let Err(error) =
             redoubt_pages::write_completion(&program, share).and(redoubt_pages::write_manual(program, share))
         {
@@ -77,6 +77,17 @@ fn sentinel() -> Command {
         .arg(export_state())
         .arg(directives("Directives that follow those of the file: --port 5000 --loglevel verbose"))
         .after_help(files("/etc/redoubt/sentinel.conf", "the configuration and state of the service", "differences"))
+}
+
+fn proxy() -> Command {
+    program("redoubt-proxy", "Runs beside an application, follows the master, and has each write run once")
+        .arg(
+            file("Configuration: the proxy.conf that redoubtctl init writes into application/")
+                .required(false),
+        )
+        .arg(check_config())
+        .arg(directives("Directives that follow those of the file: --port 6400 --http-port 9122"))
+        .after_help(files("/etc/redoubt-proxy/proxy.conf", "the configuration of the service", "proxy"))
 }
 
 fn program(name: &'static str, about: &'static str) -> Command {
