@@ -1,4 +1,4 @@
-# The image for nodes and Sentinels of both modes; docs/installing.md describes it.
+# The image for nodes and Sentinels of both modes, and for the proxy; docs/installing.md describes it.
 #
 #     docker build -t redoubt .
 #     docker build -t redoubt --build-context programs=target/dist .    # with the programs that `make` has built
@@ -12,12 +12,13 @@ WORKDIR /src
 COPY . .
 # The context has no .git, so the commit is passed: --build-arg REDOUBT_COMMIT=$(git rev-parse HEAD)
 ARG REDOUBT_COMMIT
-RUN cargo build --profile dist --locked --bin redoubt-node --bin redoubt-sentinel --bin redoubtctl \
-    && cd target/dist && strip --strip-debug redoubt-node redoubt-sentinel redoubtctl
+RUN cargo build --profile dist --locked --bin redoubt-node --bin redoubt-sentinel --bin redoubtctl --bin redoubt-proxy \
+    && cd target/dist && strip --strip-debug redoubt-node redoubt-sentinel redoubtctl redoubt-proxy
 
 # A build context of this name replaces this stage, and nothing is compiled then.
 FROM scratch AS programs
-COPY --from=build /src/target/dist/redoubt-node /src/target/dist/redoubt-sentinel /src/target/dist/redoubtctl /
+COPY --from=build /src/target/dist/redoubt-node /src/target/dist/redoubt-sentinel /src/target/dist/redoubtctl \
+    /src/target/dist/redoubt-proxy /
 
 FROM $BASE
 # The ids are fixed, since volumes outlive an image.
@@ -25,7 +26,7 @@ RUN { command -v redis-cli || { apt-get update && apt-get install -y --no-instal
     && rm -rf /var/lib/apt/lists/* \
     && groupadd --gid 999 redoubt && useradd --system --uid 999 --gid redoubt redoubt \
     && install -d -o redoubt -g redoubt /data /etc/redoubt /run/redoubt
-COPY --from=programs /redoubt-node /redoubt-sentinel /redoubtctl /usr/local/bin/
+COPY --from=programs /redoubt-node /redoubt-sentinel /redoubtctl /redoubt-proxy /usr/local/bin/
 COPY packaging/image/redoubt-start packaging/image/redoubt-healthy /usr/local/bin/
 COPY --chown=redoubt configs/cluster-mode/node.conf /etc/redoubt/
 # A master that is stopped has a replica take over first.

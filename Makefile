@@ -45,12 +45,12 @@ MODE = sentinel
 PARTS =
 JOBS = 3
 
-HOST_PROGRAMS := redoubt-node redoubt-sentinel redoubt-vip-hook redoubtctl
+HOST_PROGRAMS := redoubt-node redoubt-sentinel redoubt-vip-hook redoubtctl redoubt-proxy
 # No host needs the lab, and it takes long to build. So it is installed, and kept up to date, only once it has been built.
 # The shell looks for it, since `$(wildcard)` would overlook what the same run of make has built.
 PROGRAMS = $(HOST_PROGRAMS) $(shell test -e "$(BUILD)/redoubt-lab" && echo redoubt-lab)
 ALL_PROGRAMS := $(HOST_PROGRAMS) redoubt-lab
-DEMO_PACKAGES := redoubt-node redoubt-sentinel redoubt-ctl redoubt-harness
+DEMO_PACKAGES := redoubt-node redoubt-sentinel redoubt-ctl redoubt-proxy redoubt-harness
 UNITS := $(notdir $(wildcard $(addprefix configs/systemd/*.,service socket timer)))
 # Never overwritten: they are the operator's.
 CONFIGURATION := node-6379.conf sentinel.conf
@@ -84,7 +84,8 @@ demo: quick
 .PHONY: up
 up: quick
 	@printf 'To use the programs below in another terminal:\n  export PATH="%s:$$PATH"\n' "$$(realpath "$(TARGET)/demo")"
-	@"$(TARGET)/demo/redoubt-demo" up --init --mode $(MODE) --console --archive --restart-after-ms 15000
+	@"$(TARGET)/demo/redoubt-demo" up --init --mode $(MODE) --console --archive \
+	    $(if $(filter sentinel,$(MODE)),--proxy) --restart-after-ms 15000
 
 .PHONY: site
 site:
@@ -139,12 +140,13 @@ install:
 	    "$(DESTDIR)$(TMPFILESDIR)" "$(DESTDIR)$(DOCDIR)/examples" "$(DESTDIR)$(LIBEXECDIR)/redoubt"
 	$(INSTALL) -m 755 $(PROGRAMS:%="$(BUILD)/%") "$(DESTDIR)$(BINDIR)"
 	$(STRIP) $(PROGRAMS:%="$(DESTDIR)$(BINDIR)/%")
-	@# The agent writes the pages of the node and the Sentinel too.
-	for program in $(filter-out redoubt-node redoubt-sentinel,$(PROGRAMS)); do \
+	@# The agent writes the pages of the node, the Sentinel and the proxy too.
+	for program in $(filter-out redoubt-node redoubt-sentinel redoubt-proxy,$(PROGRAMS)); do \
 	    "$(BUILD)/$$program" write-pages "$(DESTDIR)$(DATADIR)" || exit 1; done
 	for unit in $(UNITS); do $(call put,644,configs/systemd/$$unit,$(UNITDIR)/$$unit) || exit 1; done
 	$(call put,755,configs/systemd/data-guard,$(LIBEXECDIR)/redoubt/data-guard)
 	$(call put,644,configs/systemd/sysusers.conf,$(SYSUSERSDIR)/redoubt.conf)
+	$(call put,644,configs/systemd/sysusers-proxy.conf,$(SYSUSERSDIR)/redoubt-proxy.conf)
 	$(call put,644,configs/systemd/tmpfiles.conf,$(TMPFILESDIR)/redoubt.conf)
 	for file in $(DOCUMENTATION); do \
 	    $(INSTALL) -d "$(DESTDIR)$(DOCDIR)/$$(dirname "$$file")" && \
@@ -163,7 +165,8 @@ install:
 .PHONY: uninstall
 uninstall:
 	rm -f $(ALL_PROGRAMS:%="$(DESTDIR)$(BINDIR)/%") $(UNITS:%="$(DESTDIR)$(UNITDIR)/%")
-	rm -f "$(DESTDIR)$(SYSUSERSDIR)/redoubt.conf" "$(DESTDIR)$(TMPFILESDIR)/redoubt.conf"
+	rm -f "$(DESTDIR)$(SYSUSERSDIR)/redoubt.conf" "$(DESTDIR)$(SYSUSERSDIR)/redoubt-proxy.conf" \
+	    "$(DESTDIR)$(TMPFILESDIR)/redoubt.conf"
 	for program in $(ALL_PROGRAMS); do \
 	    rm -f "$(DESTDIR)$(DATADIR)/man/man1/$$program.1" "$(DESTDIR)$(DATADIR)/man/man1/$$program"-*.1 \
 	        "$(DESTDIR)$(DATADIR)/bash-completion/completions/$$program.bash" \

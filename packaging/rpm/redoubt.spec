@@ -40,6 +40,14 @@ Summary: Operator's tool for deployments of Redoubt
 %description -n redoubtctl
 This tool sets up, checks, upgrades and backs up a deployment of Redoubt.
 
+%package proxy
+Summary: Proxy that hides Redoubt's failovers from an application
+Requires(post): systemd
+Requires(preun): systemd
+
+%description proxy
+The proxy runs beside an application, and follows the master for it.
+
 %package lab
 Summary: Fault scenarios and benchmarks for Redoubt
 Requires: redoubt = %{version}
@@ -71,19 +79,27 @@ fi
 %postun
 # The data, the logs, the files in /etc/redoubt and the users stay.
 if [ "$1" = 0 ]; then
-    find /etc/systemd/system -lname '*/lib/systemd/system/redoubt-*' -delete
+    find /etc/systemd/system -lname '*/lib/systemd/system/redoubt-*' ! -name redoubt-proxy.service -delete
     rm -rf /var/lib/redoubt-deploy /var/lib/redoubt-rpms /etc/systemd/system/redoubt-.service.d/on-trial.conf
     rm -f /etc/systemd/system/redoubt-archive.service.d/store.conf
     rmdir /etc/systemd/system/redoubt-archive.service.d 2>/dev/null || true
 fi
 [ ! -d /run/systemd/system ] || systemctl daemon-reload || true
 
+%post proxy
+systemd-sysusers redoubt-proxy.conf || exit 1
+[ ! -d /run/systemd/system ] || systemctl daemon-reload || true
+
+%preun proxy
+[ "$1" != 0 ] || [ ! -d /run/systemd/system ] || systemctl disable --now redoubt-proxy.service || true
+
 %files
 %program redoubt-node
 %program redoubt-sentinel
 %program redoubt-vip-hook
 /usr/lib/systemd/system/*
-/usr/lib/sysusers.d/*
+%exclude /usr/lib/systemd/system/redoubt-proxy.service
+/usr/lib/sysusers.d/redoubt.conf
 /usr/lib/tmpfiles.d/*
 /usr/libexec/redoubt
 /usr/share/doc/redoubt
@@ -91,6 +107,12 @@ fi
 %files -n redoubtctl
 %program redoubtctl
 %license /usr/share/doc/redoubtctl
+
+%files proxy
+%program redoubt-proxy
+/usr/lib/systemd/system/redoubt-proxy.service
+/usr/lib/sysusers.d/redoubt-proxy.conf
+%license /usr/share/doc/redoubt-proxy
 
 %if %{with lab}
 %files lab

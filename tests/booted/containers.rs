@@ -63,7 +63,7 @@ impl Engine {
         terminal
             .run(&format!(
                 "mkdir /tmp/programs
-                for name in redoubt-node redoubt-sentinel redoubtctl; do
+                for name in redoubt-node redoubt-sentinel redoubtctl redoubt-proxy; do
                     strip -o /tmp/programs/$name /usr/local/src/programs/$name
                 done
                 cd /usr/local/src/redoubt

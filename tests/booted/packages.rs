@@ -44,7 +44,7 @@ pub fn pack_release(scratch: &Scratch, folder: &str) {
 fn with_dpkg_and_with_lintian_the_packages_are_complete_and_have_no_error() {
     let scratch = Scratch::for_test(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let packages = make_deb(scratch.path(), "-Zgzip -z1");
-    assert_eq!(packages.len(), 4, "{packages:?}");
+    assert_eq!(packages.len(), 5, "{packages:?}");
     let files_of = |name: &str| {
         let package = packages.iter().find(|path| path.to_str().unwrap().contains(&format!("/{name}_")));
         output_of(Command::new("dpkg-deb").arg("--contents").arg(package.unwrap()))
@@ -54,6 +54,7 @@ fn with_dpkg_and_with_lintian_the_packages_are_complete_and_have_no_error() {
         ("redoubt", "redoubt-sentinel"),
         ("redoubt", "redoubt-vip-hook"),
         ("redoubtctl", "redoubtctl"),
+        ("redoubt-proxy", "redoubt-proxy"),
         ("redoubt-lab", "redoubt-lab"),
     ] {
         let files = files_of(package);

@@ -56,7 +56,7 @@ fn with_dpkg_and_with_rpm_and_with_helm_a_release_passes_rpmlint_and_its_tarball
 
     let checked = shell("sha256sum --check SHA256SUMS");
     let counts = [".deb:", ".rpm:", ".tar.gz:", ".tgz:"].map(|ending| checked.matches(ending).count());
-    assert_eq!(counts, [4, 3, 1, 1], "{checked}");
+    assert_eq!(counts, [5, 4, 1, 1], "{checked}");
     let depends = shell("dpkg-deb --field redoubt_*.deb Depends");
     assert!(depends.contains(&format!("libc6 (>= {glibc})")) && depends.contains(" | libgcc1 "), "{depends}");
     shell(r#"rpmlint --config "$SOURCES/packaging/rpm/rpmlint.toml" *.rpm"#);
@@ -75,7 +75,7 @@ fn a_program_with_a_library_path_is_not_released() {
     // The linker records the path as RPATH with the first option, and as RUNPATH with the second.
     for tags in ["--disable-new-dtags", "--enable-new-dtags"] {
         let compile = format!(
-            "for name in redoubt-node redoubt-sentinel redoubt-vip-hook redoubtctl redoubt-lab; do
+            "for name in redoubt-node redoubt-sentinel redoubt-vip-hook redoubtctl redoubt-proxy redoubt-lab; do
                 echo 'int main(void) {{ return 0; }}' | cc -x c -o $name -Wl,{tags},-rpath,/builder/lib -
             done"
         );

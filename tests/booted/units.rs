@@ -13,10 +13,11 @@ use crate::machine::programs;
 
 /// The services, each with the highest exposure that `systemd-analyze security` may report, in tenths. The agent's is
 /// higher, since it changes the machine's addresses and sends raw frames.
-const EXPOSURE: [(&str, &str); 5] = [
+const EXPOSURE: [(&str, &str); 6] = [
     ("redoubt-archive.service", "20"),
     ("redoubt-backup.service", "20"),
     ("redoubt-node@6379.service", "20"),
+    ("redoubt-proxy.service", "20"),
     ("redoubt-sentinel.service", "20"),
     ("redoubt-vip-agent.service", "25"),
 ];
