@@ -18,6 +18,7 @@ const EXPOSURE: [(&str, &str); 6] = [
     ("redoubt-archive@6379.service", "20"),
     ("redoubt-backup.service", "20"),
     ("redoubt-node@6379.service", "20"),
+    ("redoubt-proxy.service", "20"),
     ("redoubt-sentinel.service", "20"),
     ("redoubt-vip-agent.service", "25"),
 ];
