@@ -37,8 +37,9 @@ pub fn fault_count() -> usize {
     std::env::var("REDOUBT_PROXY_FAULTS").map_or(6, |count| count.parse().unwrap())
 }
 
+/// In a switchover the Sentinels close a node's connections, so an error counts as no news.
 async fn is_master(node: &Server) -> bool {
-    node.info("replication").await.unwrap()["role"] == "master"
+    !node.info("replication").await.is_ok_and(|info| info["role"] != "master")
 }
 
 /// Waits for as long as one attempt at a switchover may take.
