@@ -12,13 +12,13 @@ use redoubt_admin::link::{Address, Login};
 use redoubt_admin::terminal::joined;
 use redoubt_admin::{Result, printable_error};
 
-use super::super::facts::{self, Facts};
-use super::super::ssh::Ssh;
 use crate::ctl::Ctl;
 use crate::folder::blueprint::Host;
 use crate::folder::files::SENTINEL;
 use crate::folder::key::Key;
 use crate::folder::settings::Settings;
+use crate::verbs::hosts::deploy::facts::{self, Facts};
+use crate::verbs::hosts::deploy::ssh::Ssh;
 
 pub struct RunningHost {
     pub host: Host,

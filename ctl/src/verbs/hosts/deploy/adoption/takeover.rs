@@ -12,12 +12,6 @@ use redoubt_admin::deployment::{Deployment, Member, lease};
 use redoubt_admin::terminal::{joined, printable, shell_word};
 use redoubt_admin::{Error, Result, error, printable_error};
 
-use super::super::calls::{Calls, with_rights};
-use super::super::facts::Facts;
-use super::super::packages::Packages;
-use super::super::plan::{AGENT_UNIT, Machine, SENTINEL_UNIT, Site, Unit};
-use super::super::ssh::{Ssh, for_each};
-use super::super::{Arguments, GO_ON, Run, enter_as_deployed, from_all_hosts, needs, refuse, volumes};
 use super::record::{OldServer, Record, Stage};
 use crate::ctl::Ctl;
 use crate::folder::blueprint::Host;
@@ -25,6 +19,14 @@ use crate::folder::files::{self, AGENT, CTL, Files, SENTINEL};
 use crate::folder::key::Key;
 use crate::folder::{self, Folder, volume};
 use crate::table::size;
+use crate::verbs::hosts::deploy::calls::{Calls, with_rights};
+use crate::verbs::hosts::deploy::facts::Facts;
+use crate::verbs::hosts::deploy::packages::Packages;
+use crate::verbs::hosts::deploy::plan::{AGENT_UNIT, Machine, SENTINEL_UNIT, Site, Unit};
+use crate::verbs::hosts::deploy::ssh::{Ssh, for_each};
+use crate::verbs::hosts::deploy::{
+    Arguments, GO_ON, Run, enter_as_deployed, from_all_hosts, needs, refuse, volumes,
+};
 use crate::verbs::maintenance::handover::{self, Choice};
 use crate::verbs::maintenance::until_whole;
 use crate::verbs::monitoring::can_stop;
