@@ -163,6 +163,20 @@ async fn with_redis_tools_takeover_ends_a_set_until_the_other_nodes_are_back() {
 }
 
 #[tokio::test]
+async fn with_redis_tools_the_third_shard_fails_over_after_two_masters_were_taken_over() {
+    let mut created = Created::usual(&[]).await;
+    let pairs = [created.shard(0).await, created.shard(1).await, created.shard(2).await];
+    pairs[..2].iter().for_each(|[master, _]| created.nodes[*master].kill().unwrap());
+    for [_, replica] in &pairs[..2] {
+        obeys(&created.nodes[*replica], "CLUSTER FAILOVER TAKEOVER").await;
+    }
+    let [master, replica] = pairs[2];
+    shows(&created.nodes[replica], "insync_state", "off").await;
+    created.nodes[master].kill().unwrap();
+    answers(&created.nodes[replica], &format!("SET {} second GET", key_in(SLOTS[2])), "first").await;
+}
+
+#[tokio::test]
 async fn with_redis_tools_a_spare_joins_the_set_to_take_over() {
     let created = Created::of(&ours().node, 9, 2, &[]).await;
     created.protected().await;

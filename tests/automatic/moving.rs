@@ -61,6 +61,34 @@ async fn with_released_programs_sentinels_move_up_and_back() {
 }
 
 #[tokio::test]
+async fn with_released_programs_a_record_from_before_the_way_back_blocks_no_later_upgrade() {
+    let mut tutorial = Tutorial::protected(&[]).await;
+    let [master, member, spare] = tutorial.roles().await;
+    for programs in [released(), ours()] {
+        let Tutorial { nodes, sentinels, .. } = &mut tutorial;
+        // Without their master, the Sentinels leave the set as it is.
+        let servers = nodes
+            .iter_mut()
+            .map(|it| (it, &programs.node))
+            .chain(sentinels.iter_mut().map(|it| (it, &programs.sentinel)));
+        let mut servers = Vec::from_iter(servers.filter(|(server, _)| server.is_up()));
+        servers.iter_mut().for_each(|(server, _)| server.kill().unwrap());
+        for (server, program) in servers {
+            server.restart_as(program).await.unwrap();
+        }
+        if tutorial.nodes[master].is_up() {
+            for replica in [member, spare] {
+                tutorial.nodes[replica].follows(&tutorial.nodes[master], LIMIT).await.unwrap();
+            }
+            tutorial.follow(master).await;
+            tutorial.nodes[master].kill().unwrap();
+            tutorial.logs("+failover-end").await;
+        }
+    }
+    assert_eq!(tutorial.read().await, "first");
+}
+
+#[tokio::test]
 async fn with_redis_server_a_sentinel_of_redis_ends_the_set_and_fails_over() {
     let mut tutorial = Tutorial::protected(&[]).await;
     for s in 0..3 {

@@ -201,21 +201,56 @@ async fn failovers_go_on_after_sentinel_remove_and_monitor_on_all() {
 #[tokio::test]
 async fn failovers_go_on_after_all_sentinels_have_got_new_files() {
     let mut tutorial = Tutorial::protected(&[]).await;
-    let (epoch, lines) =
-        (field(&tutorial.nodes[0], "insync_epoch").await, Tutorial::watching(&tutorial.nodes[0]));
-    for sentinel in &mut tutorial.sentinels {
-        sentinel.kill().unwrap();
-        fs::write(
-            sentinel.dir().join("server.conf"),
-            format!("port {}\nbind 127.0.0.1\n{lines}\n", sentinel.port()),
-        )
-        .unwrap();
-    }
+    let epoch = field(&tutorial.nodes[0], "insync_epoch").await;
+    (0..3).for_each(|s| tutorial.renew_file(s));
     tutorial.revive().await;
-    let is_told =
-        async || (field(&tutorial.nodes[0], "insync_epoch").await != epoch).then_some(()).ok_or("no");
-    wait::calmly_until("the master has a new record", LIMIT, is_told).await.unwrap();
+    tutorial.is_told_after(0, &epoch).await;
     tutorial.survives_its_master().await;
+}
+
+#[tokio::test]
+async fn a_sentinel_with_a_new_file_does_not_end_the_set_for_the_only_replica_that_it_knows() {
+    let mut tutorial = Tutorial::protected(&[]).await;
+    let [master, member, spare] = tutorial.roles().await;
+    obeys(&tutorial.nodes[spare], "CONFIG SET replica-read-only no").await;
+    tutorial.nodes[member].kill().unwrap();
+    shows(&tutorial.nodes[master], "insync_replicas", "0").await;
+    let epoch = field(&tutorial.nodes[master], "insync_epoch").await;
+    tutorial.renew_file(0);
+    tutorial.sentinels[0].restart().await.unwrap();
+    answers(&tutorial.sentinels[0], "INFO sentinel", "slaves=1,sentinels=3").await;
+    tutorial.is_told_after(master, &epoch).await;
+    tutorial.revive().await;
+    tutorial.master().await;
+    assert!(tutorial.servers().all(|server| !server.log().contains(ENDED)));
+}
+
+#[tokio::test]
+async fn replicas_that_want_no_set_join_none() {
+    let tutorial = Tutorial::protected(&[]).await;
+    for replica in &tutorial.nodes[1..] {
+        obeys(replica, "CONFIG SET target-sync-replicas 0").await;
+    }
+    explains(&tutorial.sentinels[0], "nor target-sync-replicas 0").await;
+    tutorial.logs(ENDED).await;
+}
+
+#[tokio::test]
+async fn one_failover_right_after_another_keeps_the_set() {
+    let mut tutorial = Tutorial::protected(&[]).await;
+    for _ in 0..5 {
+        let named = async || {
+            tutorial.sentinels[0]
+                .ask::<(String, u16)>(&["SENTINEL", "GET-MASTER-ADDR-BY-NAME", "m"])
+                .await
+                .unwrap()
+        };
+        let before = named().await;
+        answers(&tutorial.sentinels[0], "SENTINEL FAILOVER m", "OK").await;
+        let has_moved = async || (named().await != before).then_some(()).ok_or("no");
+        wait::until("the master has moved", LIMIT, has_moved).await.unwrap();
+    }
+    assert!(tutorial.servers().all(|server| !server.log().contains(ENDED)));
 }
 
 #[tokio::test]

@@ -6,7 +6,7 @@ use redoubt_harness::scratch::Scratch;
 use redoubt_harness::server::{Server, ServerSpec};
 use redoubt_harness::wait;
 
-use crate::{LIMIT, answers, is_member, is_protected, obeys, ours, scratch};
+use crate::{LIMIT, answers, field, is_member, is_protected, obeys, ours, scratch};
 
 pub struct Tutorial {
     pub nodes: Vec<Server>,
@@ -45,7 +45,7 @@ impl Tutorial {
     }
 
     /// The three lines of a Sentinel's file.
-    pub fn watching(master: &Server) -> String {
+    fn watching(master: &Server) -> String {
         let port = master.port();
         format!(
             "sentinel monitor m 127.0.0.1 {port} 2\nsentinel down-after-milliseconds m 2000\nsentinel failover-timeout m 5000"
@@ -121,6 +121,21 @@ impl Tutorial {
 
     pub fn servers(&mut self) -> impl Iterator<Item = &mut Server> {
         self.nodes.iter_mut().chain(&mut self.sentinels)
+    }
+
+    /// Kills a Sentinel, and gives it the file that it has begun with.
+    pub fn renew_file(&mut self, s: usize) {
+        let (lines, sentinel) = (Tutorial::watching(&self.nodes[0]), &mut self.sentinels[s]);
+        sentinel.kill().unwrap();
+        let text = format!("port {}\nbind 127.0.0.1\n{lines}\n", sentinel.port());
+        std::fs::write(sentinel.dir().join("server.conf"), text).unwrap();
+    }
+
+    /// Waits until node `n` knows another record than that of `epoch`.
+    pub async fn is_told_after(&self, n: usize, epoch: &str) {
+        let is_told =
+            async || (field(&self.nodes[n], "insync_epoch").await != epoch).then_some(()).ok_or("no");
+        wait::calmly_until("the master has a new record", LIMIT, is_told).await.unwrap();
     }
 
     /// Starts all servers that do not run.

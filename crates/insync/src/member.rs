@@ -492,7 +492,7 @@ impl Member {
                 && !self.master_state().is_some_and(MasterState::is_joining),
             successor: self.named_successor().cloned(),
             is_automatic: self.settings.is_automatic,
-            may_join: self.priority > 0,
+            may_join: self.may_join(),
             is_damaged: self.is_damaged,
             awaits_restore: self.provenance == Provenance::Restored,
             has_rebooted: self.has_rebooted(),

@@ -10,6 +10,7 @@ use redoubt_history::Event;
 use redoubt_insync::record::{EPOCHS_WITHOUT_MAJORITY, Holder, Record, Seat};
 use redoubt_insync::{Ending, FEWEST_VOTERS, Order, Settings, State, Step, Wish};
 
+use super::keeper::Kept;
 use super::note::{Note, ShardRecord, Verb, node_of};
 use super::{Duty, Mode, shard_number};
 use crate::members::{Key, Node};
@@ -83,7 +84,7 @@ impl Cluster {
             |key: &Key| !self.members[*key].is_up() || self.members[*key].master() != Some(self.me);
         let opened_at = self.insync.open_slot_at.filter(|at| self.now.ms < at + AFTER_OPEN_SLOT_MS);
         if !self.has_reason_for_set() {
-            Err("no replica may join a set. That takes one that is read-only, and has cluster-replica-no-failover off".into())
+            Err("no replica may join a set. That takes one that is read-only, and has neither cluster-replica-no-failover yes nor target-sync-replicas 0".into())
         } else if let Some((key, _)) = up().find(|(_, node)| node.is_foreign) {
             Err(format!(
                 "{} runs Redis, Valkey or an older Redoubt. Replace it by this release",
@@ -117,7 +118,8 @@ impl Cluster {
         }
         let has_foreign_node = self.scene().nodes_of(self.shard()).any(|key| self.members[key].is_foreign);
         if self.has_lost_its_voters(record) {
-            Some(Ending::VotersLeft)
+            let was_taken_over = |id| self.members.find(&id).is_some_and(|key| self.was_taken_over(key));
+            Some(if record.seated().any(was_taken_over) { Ending::Takeover } else { Ending::VotersLeft })
         } else if self.summary()?.state != State::Serving {
             // A master that has stalled may have been replaced.
             None
@@ -130,7 +132,14 @@ impl Cluster {
         }
     }
 
-    /// Whether an operator has forgotten so many of a record's voters that it can never change, or has just stopped or reset so many
+    /// Whether a node is down, and an operator has ended its shard's set to put another in its place.
+    fn was_taken_over(&self, key: Key) -> bool {
+        let node = &self.members[key];
+        let end = self.insync.kept.get(&node.shard).and_then(Kept::ended);
+        !node.is_up() && !node.is_voter() && end.is_some_and(|end| end.master.addr != Some(node.id))
+    }
+
+    /// Whether an operator has forgotten or replaced so many of a record's voters that it can never change, or has just stopped or reset so many
     /// that this master cannot get the record that it needs.
     fn has_lost_its_voters(&self, record: &ShardRecord) -> bool {
         let peers = &self.insync.own.peers;
@@ -141,7 +150,7 @@ impl Cluster {
             let Some(key) = node_of(seat).and_then(|id| self.members.find(&id)) else { return false };
             let has_left = has_just_left && peers.get(&self.members[key].id).is_some_and(|peer| peer.leaves);
             let is_absent = self.planted.is(Mistake::EndsForAbsentVoters) && !self.scene().is_in_reach(key);
-            !(needs_record && (has_left || is_absent))
+            !(self.was_taken_over(key) || (needs_record && (has_left || is_absent)))
         };
         !record.is_majority(&record.seats.iter().chain(&record.former_seats).filter(stays).cloned().collect())
     }

@@ -198,9 +198,11 @@ impl Server {
         self.launch().await
     }
 
-    /// Stops the server, and starts another program on its files.
+    /// Stops the server if it runs, and starts another program on its files.
     pub async fn restart_as(&mut self, program: &Path) -> Result<()> {
-        self.terminate().await?;
+        if self.process.is_some() {
+            self.terminate().await?;
+        }
         self.spec.program = program.into();
         self.launch().await
     }

@@ -56,6 +56,11 @@ impl Member {
         }
     }
 
+    /// Whether the node's directives let it join an automatic set as a replica. One that wants no set would end it as the master.
+    pub(super) fn may_join(&self) -> bool {
+        self.priority > 0 && (self.settings.is_automatic || self.settings.is_on())
+    }
+
     /// The settings that this master wants in its next record.
     pub(super) fn wanted(&self) -> Settings {
         if self.settings.is_automatic && self.guards_keys() { Settings::AUTOMATIC } else { self.settings }

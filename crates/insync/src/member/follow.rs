@@ -60,6 +60,7 @@ impl Member {
         let Zoning { own: zone, site, .. } = self.zoning;
         let (is_sick, priority) = (self.sickness.is_some(), self.priority);
         let receipt = Receipt { copy: self.copy, offset, is_sick, zone, site, priority };
-        (self.is_on() && priority > 0 && matches!(self.role, Role::Replica)).then_some(receipt)
+        let may_join = if self.is_automatic() { self.may_join() } else { priority > 0 };
+        (self.is_on() && may_join && matches!(self.role, Role::Replica)).then_some(receipt)
     }
 }

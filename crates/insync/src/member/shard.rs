@@ -57,7 +57,7 @@ impl Member {
             has_rebooted: self.has_rebooted(),
             is_damaged: self.is_damaged,
             is_automatic: self.settings.is_automatic,
-            is_barred: self.priority == 0,
+            is_barred: !self.may_join(),
         }
     }
 

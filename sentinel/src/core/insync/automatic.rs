@@ -14,8 +14,9 @@ use redoubt_insync::{Ending, FEWEST_VOTERS, Order, Step};
 use super::leader::Verb;
 use super::record::{Located, Stance};
 use crate::core::commands::Postponed;
-use crate::core::link::Pending;
-use crate::core::model::{Cause, Target};
+use crate::core::link::{Link, Pending};
+use crate::core::mistakes::Mistake;
+use crate::core::model::{Cause, Replica, Target};
 use crate::core::timers::{Due, Ms};
 use crate::core::{Core, Level, Output};
 
@@ -57,9 +58,24 @@ impl Core {
             Stance::Silent
         } else if master.farewell.is_some() {
             Stance::Leaves
+        } else if self.knows_only_barred_replicas(m) {
+            Stance::Barred
         } else {
             Stance::Stays
         }
+    }
+
+    /// Whether a replica may not join a set by its program or its directives. One that is out of reach may be of any kind.
+    fn is_barred(&self, replica: &Replica) -> bool {
+        self.links.get(&replica.me.link).is_some_and(|link| match &link.seen {
+            Some(seen) => !seen.status.may_join,
+            None => link.is_foreign || self.planted.is(Mistake::EndsForAbsentReplica),
+        })
+    }
+
+    fn knows_only_barred_replicas(&self, m: usize) -> bool {
+        let replicas = || self.masters[m].replicas.values();
+        replicas().all(|replica| self.is_barred(replica)) && replicas().any(|replica| replica.priority > 0)
     }
 
     /// Tells the other Sentinels that we leave, if the master has an automatic set. Returns whether we have to wait.
@@ -144,8 +160,7 @@ impl Core {
         let Some(best) = self.best_replica(m, cause, now).map(|name| &master.replicas[&name]) else {
             return false;
         };
-        let seen = self.links.get(&best.me.link).and_then(|link| link.seen.as_ref());
-        let may_join = seen.is_some_and(|seen| seen.status.may_join);
+        let may_join = !self.is_barred(best);
         let members = master
             .replicas
             .values()
@@ -154,7 +169,12 @@ impl Core {
         if is_ordered && (may_join || !is_preferred) {
             return false;
         }
-        let is_calm = self.is_master_serving(m, now) && !self.lacks_majority(m, now);
+        let has_majority = !self.lacks_majority(m, now);
+        let is_calm = has_majority && self.is_master_serving(m, now);
+        let is_member = |link: &Link| link.seen.as_ref().is_some_and(|seen| record.has(seen.status.copy));
+        // Just after a failover, the Sentinel has yet to connect to its nodes again.
+        let is_passing =
+            has_majority && (!master.me.s_down() || self.node_links(m).any(|(_, link)| is_member(link)));
         if !is_calm && cause.is_coordinated() {
             // Whoever asks for a switchover accepts no loss.
             return false;
@@ -164,10 +184,8 @@ impl Core {
             let order =
                 Order { epoch: record.epoch, copy: record.master.copy, step: Step::Widen }.to_string();
             self.send_to(m, &Target::Master, &["SLAVEOF", "INSYNC", &order], Pending::Ignored("SLAVEOF"));
-            self.masters[m].insync.pursue_order(cause, false, now);
-        } else {
-            self.masters[m].insync.pursue_order(cause, true, now);
         }
+        self.masters[m].insync.pursue_order(cause, !(may_join && (is_calm || is_passing)), now);
         true
     }
 

@@ -108,6 +108,7 @@ impl Core {
             is_guarded: master.guard.is_some(),
             is_switching: master.coming.is_some(),
             has_failover: master.failover.is_some(),
+            stance: self.stance(m),
             leaves: master.farewell.is_some(),
             has_said_farewell: master.farewell.as_ref().is_some_and(super::Farewell::is_heard),
             is_tilted: self.tilt.active(),

@@ -1,7 +1,7 @@
 //! The report in which Sentinels pass a master's record on, and the addresses of a record's members.
 //!
 //! ```text
-//! <seat> <promised> <leads> <named> <other Sentinels> [<record> [@<site>]] [+auto|+leaves]
+//! <seat> <promised> <leads> <named> <other Sentinels> [<record> [@<site>]] [+auto|+barred|+leaves]
 //! ```
 //!
 //! The sender names its site, which may be empty, if its record names a serving one. It ends with a word on automatic sets if it has
@@ -37,12 +37,18 @@ pub enum Stance {
     /// The Sentinel knows of no such set, and of no master that would take one.
     Silent,
     Stays,
+    /// The Sentinel stays, and knows a replica that a usual failover could promote, but none that may join a set.
+    Barred,
     /// The Sentinel is about to stop, or to stop watching this master.
     Leaves,
 }
 
-const STANCES: [(Stance, &str); 3] =
-    [(Stance::Stays, " +auto"), (Stance::Leaves, " +leaves"), (Stance::Silent, "")];
+const STANCES: [(Stance, &str); 4] = [
+    (Stance::Stays, " +auto"),
+    (Stance::Barred, " +barred"),
+    (Stance::Leaves, " +leaves"),
+    (Stance::Silent, ""),
+];
 
 /// The port of a record's master whose address is not known, as in a copy that starts apart. The record's format has no
 /// master without an address.

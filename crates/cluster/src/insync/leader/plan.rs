@@ -202,9 +202,15 @@ impl Leader {
         if scene.hands_over {
             return Ok(None);
         }
-        // An operator who forgets a voter of an automatic set may forget the next one right away.
-        let is_urgent =
-            base.settings.is_automatic && base.seated().any(|id| scene.members.find(&id).is_none());
+        // An automatic set follows Redis's voters at once. The next one may be forgotten or replaced right away.
+        let is_gone = |id| {
+            scene
+                .members
+                .find(&id)
+                .map(|key| &scene.members[key])
+                .is_none_or(|node| !node.is_up() && !node.is_voter())
+        };
+        let is_urgent = base.settings.is_automatic && base.seated().any(is_gone);
         let tidy = Plan { purpose: if is_urgent { Purpose::Amend } else { Purpose::Tidy }, ..same };
         let is_found = |copy| scene.node_with(copy).is_some();
         if !base.former_seats.is_empty()

@@ -3,7 +3,7 @@
 //! Any change of the list is safe ([`redoubt_insync::record`]), so the choice is only policy. The loss of a zone
 //! (`availability-zone`) or a host should cost as few seats as possible, a seat should be on a node that works, and it should stay where it is.
 //! Seats prefer replicas, so that whatever kills many masters together, such as a bad script, leaves the seats to replace them.
-//! An automatic set has its seats on masters instead. They are Redis's own voters, so the set goes on wherever Redis would.
+//! An automatic set has its seats on masters instead. They are Redis's own voters, so the same nodes may be down as with Redis.
 //! With a serving site, a node elsewhere than the master gets a seat only if the master's site has too few.
 
 use std::collections::BTreeSet;

@@ -41,12 +41,12 @@ impl Acts {
 impl World {
     /// Notes the reason that a command may give a set to end.
     pub(in crate::sim) fn note_act(&mut self, command: &Command) {
-        self.shards.acts.reasons.extend(match command {
-            Command::Failover(Takeover::Alone) => Some(Ending::Takeover),
-            Command::Failover(_) => Some(Ending::Failover),
-            Command::SetSlot { .. } => Some(Ending::OpenSlot),
-            Command::Forget(_) | Command::Reset { .. } => Some(Ending::VotersLeft),
-            _ => None,
+        self.shards.acts.reasons.extend_from_slice(match command {
+            Command::Failover(Takeover::Alone) => &[Ending::Takeover],
+            Command::Failover(_) => &[Ending::Failover],
+            Command::SetSlot { .. } => &[Ending::OpenSlot],
+            Command::Forget(_) | Command::Reset { .. } => &[Ending::VotersLeft],
+            _ => &[],
         });
     }
 
@@ -56,6 +56,8 @@ impl World {
             self.checks
                 .break_rule(self.now, format!("host {host} ends its set without cause, as if {reason}"));
         }
+        // The node that has ended one set may have replaced a voter of others.
+        self.shards.acts.reasons.push(Ending::Takeover);
         (self.shards.acts.have_ended_set, self.shards.promise.is_over) = (true, true);
     }
 

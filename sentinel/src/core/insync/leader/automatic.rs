@@ -10,8 +10,7 @@ use super::scene::Node;
 use super::stand::ORDER_MS;
 use super::{Leader, Plan, Purpose, Scene, Voter, Watched};
 use crate::core::insync::record::{Located, Stance};
-use crate::core::insync::{Record, Seat};
-use crate::core::mistakes::Mistake;
+use crate::core::insync::{Record, Seat, Seen};
 use crate::core::model::Cause;
 use crate::core::timers::Ms;
 
@@ -45,9 +44,11 @@ impl Leader {
         let master = nodes.iter().find(|node| node.copy() == base.master.copy && node.seen.serves_set());
         let at_address = scene.watched.iter().find(|node| base.master.is_at(&node.link.addr));
         let has_member = nodes.iter().any(|node| base.has(node.copy()));
-        let has_taken_over = |node: &Node<'_>| {
-            node.seen.is_master && node.seen.status.state == State::Off && node.seen.status.epoch > base.epoch
-        };
+        // The epoch of a master that has gone on without the set. Only release 0.5 does that without a leap.
+        let plain = nodes
+            .iter()
+            .filter(|node| !has_member && node.seen.is_master && node.seen.status.state == State::Off);
+        let plain_epoch = plain.map(|node| node.seen.status.epoch).max();
         let why = if !base.settings.is_automatic {
             return None;
         } else if self.order_ends_set && self.order.is_some() {
@@ -57,10 +58,11 @@ impl Leader {
         } else if master.is_some() && scene.has_said_farewell && !base.is_majority(&scene.seats_that_stay()) {
             Ending::VotersLeft
         } else if (master.is_some() && scene.has_only_barred_replicas())
+            || plain_epoch == Some(base.epoch)
             || (!has_member && at_address.is_some_and(|node| scene.is_barred_master(node)))
         {
             Ending::ForeignNodes
-        } else if !has_member && nodes.iter().any(has_taken_over) {
+        } else if plain_epoch > Some(base.epoch) {
             Ending::Takeover
         } else {
             return None;
@@ -98,24 +100,17 @@ impl Scene<'_> {
         staying.filter_map(|peer| Some(peer.report?.as_ref().ok()?.seat.clone())).collect()
     }
 
-    /// Whether a node answers, and may not join by its program or its directives. One that is down may be of any kind.
-    fn is_barred(&self, node: &Watched<'_>) -> bool {
-        if !self.answers(node.link) {
-            return self.planted.is(Mistake::EndsForAbsentReplica);
-        }
-        node.link.seen.as_ref().map_or(node.link.is_foreign, |seen| !seen.status.may_join)
-    }
-
     /// Whether a node is a master that takes no automatic set, and so would never ask for its end.
     fn is_barred_master(&self, node: &Watched<'_>) -> bool {
-        self.is_barred(node)
-            && node.link.seen.as_ref().is_none_or(|seen| seen.is_master && !seen.status.is_automatic)
+        let takes_none = |seen: &Seen| seen.is_master && !seen.status.may_join && !seen.status.is_automatic;
+        self.answers(node.link) && node.link.seen.as_ref().map_or(node.link.is_foreign, takes_none)
     }
 
-    /// Whether the master has replicas, and none of them could ever take over under a set.
+    /// Whether no replica could ever take over under a set. All Sentinels in reach have to say so, since one with a new file does
+    /// not know the replicas that are down.
     fn has_only_barred_replicas(&self) -> bool {
-        let mut replicas = self.watched.iter().filter(|node| node.key != self.named).peekable();
-        replicas.peek().is_some() && replicas.all(|node| self.is_barred(node))
+        let mut peers = self.peers.iter().filter(|peer| peer.is_in_reach());
+        self.stance == Stance::Barred && peers.all(|peer| peer.stance() == Some(Stance::Barred))
     }
 
     /// Checks that the Sentinels may keep an automatic set.
@@ -140,7 +135,8 @@ impl Scene<'_> {
     /// Checks that `master`, which would take an automatic set, can have one that is able to fail over.
     pub fn check_automatic_start(&self, master: &Node<'_>) -> Result<(), String> {
         let may_join = |node: &Node<'_>| {
-            let follows = node.seen.follows.as_ref().is_some_and(|(host, port)| master.addr.is(host, *port));
+            // A replica may know its master's host by another name than we do.
+            let follows = node.seen.follows.as_ref().is_some_and(|(_, port)| *port == master.addr.port);
             follows
                 && node.seen.is_linked
                 && node.seen.status.may_join
@@ -148,7 +144,7 @@ impl Scene<'_> {
                 && node.is_healthy()
         };
         if !self.nodes(None).iter().any(may_join) {
-            return Err("no replica may join a set. That takes one of this release that has synchronised, is read-only, and has a replica-priority above 0".into());
+            return Err("no replica may join a set. That takes one of this release that has synchronised, is read-only, and has neither replica-priority 0 nor target-sync-replicas 0".into());
         }
         self.check_automatic_voters()
     }

@@ -46,6 +46,8 @@ pub struct Scene<'a> {
     pub is_switching: bool,
     /// An ordinary failover is under way.
     pub has_failover: bool,
+    /// Our word on an automatic set.
+    pub stance: crate::core::insync::record::Stance,
     /// We are about to stop watching the master, and the other Sentinels have heard that.
     pub leaves: bool,
     pub has_said_farewell: bool,

@@ -91,6 +91,7 @@ impl Stage {
             is_guarded: false,
             is_switching: false,
             has_failover: false,
+            stance: crate::core::insync::record::Stance::Silent,
             leaves: false,
             has_said_farewell: false,
             is_tilted: false,
