@@ -13,7 +13,7 @@ use crate::machine::programs;
 
 /// The services, each with the highest exposure that `systemd-analyze security` may report, in tenths. The agent's is
 /// higher, since it changes the machine's addresses and sends raw frames.
-const EXPOSURE: [(&str, &str); 6] = [
+const EXPOSURE: [(&str, &str); 7] = [
     ("redoubt-archive.service", "20"),
     ("redoubt-archive@6379.service", "20"),
     ("redoubt-backup.service", "20"),
