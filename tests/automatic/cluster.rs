@@ -287,7 +287,7 @@ async fn with_redis_tools_a_kill_of_all_nodes_needs_nobody_whatever_they_save() 
 
 #[tokio::test]
 async fn with_redis_tools_the_files_of_one_clusters_masters_are_copied_to_another() {
-    for (line, files) in [("appendonly no", "dump.rdb"), ("appendonly yes", "appendonlydir")] {
+    for (line, files) in [("save 3600 1", "dump.rdb"), ("appendonly yes", "appendonlydir")] {
         let lines = [line];
         let (mut from, mut to) = tokio::join!(Created::usual(&lines), Created::usual(&lines));
         from.write("copied").await;

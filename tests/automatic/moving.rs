@@ -62,7 +62,7 @@ async fn with_released_programs_sentinels_move_up_and_back() {
 
 #[tokio::test]
 async fn with_released_programs_a_record_from_before_the_way_back_blocks_no_later_upgrade() {
-    let mut tutorial = Tutorial::protected(&[]).await;
+    let mut tutorial = Tutorial::protected(&["appendonly yes"]).await;
     let [master, member, spare] = tutorial.roles().await;
     for programs in [released(), ours()] {
         let Tutorial { nodes, sentinels, .. } = &mut tutorial;

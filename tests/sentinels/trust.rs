@@ -1,6 +1,7 @@
 //! Forged hellos that name a listener of the test as Sentinel and as master: the Sentinels keep their master, and their
 //! passwords go nowhere else.
 
+use std::assert_matches;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -155,7 +156,8 @@ impl Deployment {
         self.keeps_its_master().await;
         self.until_all_are_proven().await;
         for sentinel in &self.sentinels {
-            assert_eq!(ask::<(u64, u64)>(sentinel, "SENTINEL EPOCHS m").await, (0, 0));
+            // The election for an automatic set raises the current epoch, but not to the forged one.
+            assert_matches!(ask::<(u64, u64)>(sentinel, "SENTINEL EPOCHS m").await, (..900, 0));
             assert_eq!(ask::<Vec<Value>>(sentinel, "SENTINEL SENTINELS m").await.len(), 2);
             let direct =
                 ask_as::<u64>(sentinel, "peer", &["PUBLISH", HELLO, &hello(port, &false_id, port)]).await;

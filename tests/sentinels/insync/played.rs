@@ -165,9 +165,12 @@ async fn a_copy_outlives_a_shutdown_with_a_save_but_not_the_next_kill() {
 }
 
 #[tokio::test]
-async fn a_copy_outlives_a_kill_only_while_each_write_is_synced() {
-    let Pair { mut master, mut replica, _scratch } =
-        pair("1,0,0", &["appendonly yes", "appendfsync always"]).await;
+async fn without_a_mark_a_copy_outlives_a_kill_only_while_each_write_is_synced() {
+    let Pair { mut master, mut replica, _scratch } = pair(
+        "1,0,0",
+        &["appendonly yes", "appendfsync always", "sync-when-alone no", "runtime-dir /dev/null/none"],
+    )
+    .await;
     remembers(&replica, "appendonly").await;
     assert_eq!(say(&master, "SET k 1").await, "OK");
     master.kill().unwrap();
