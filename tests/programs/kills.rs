@@ -303,7 +303,7 @@ async fn kills_of_all_lose_nothing_although_all_disks_stall() {
 
 #[tokio::test]
 async fn a_master_that_is_alone_holds_back_what_its_disk_does_not_take_and_still_passes_its_data_on() {
-    let mut deployment = deployment(1, 60_000).await;
+    let mut deployment = deployment_with(1, 60_000, "sync-when-alone no").await;
     let [master, replica] = &mut deployment.nodes[..] else { unreachable!() };
     write_and_sync(master, replica).await;
     replica.kill().unwrap();
