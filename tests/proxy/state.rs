@@ -1,4 +1,4 @@
-//! What a connection keeps through a failover, and what passes the proxy unchanged.
+//! Tests of the state that a connection keeps through a failover, and of commands that pass the proxy unchanged.
 
 use std::collections::BTreeSet;
 use std::process::Stdio;

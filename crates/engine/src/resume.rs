@@ -118,7 +118,7 @@ impl Engine {
         if !may_keep(command) && !session.tx.open {
             reply = None;
         }
-        // What a read or a queued command has in the stream is an expiry or an eviction, and no work of its own.
+        // A read or a queued command adds only expiries and evictions to the stream, which are no work of its own.
         let may_change = command.has(Flags::WRITE) || command.runs_script() || command.spec.name == "exec";
         let has_changed = self.effects.has_grown_since(&mark) && may_change;
         // In a cluster a message is in no stream.

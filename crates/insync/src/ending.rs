@@ -11,7 +11,7 @@ pub enum Ending {
     Takeover,
     /// CLUSTER SETSLOT.
     OpenSlot,
-    /// So many voters were stopped, removed, reset or forgotten that the others are no majority.
+    /// An operator has stopped, removed, reset or forgotten voters, and the others are no majority.
     VotersLeft,
     /// A voter runs a program that keeps no automatic set.
     ForeignVoter,

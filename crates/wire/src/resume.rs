@@ -30,7 +30,7 @@ pub enum Frame<'a> {
     End,
 }
 
-/// How far a proxy has come in its session.
+/// The position that a proxy has reached in its session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Position {
     /// The number up to which the proxy needs no reply.
@@ -88,7 +88,7 @@ pub enum Verdict {
 pub struct Opened {
     /// The `run_id` of the node's process.
     pub run_id: Vec<u8>,
-    /// What has become of the commands in flight.
+    /// The fate of the commands in flight.
     pub verdict: Verdict,
 }
 

@@ -7,7 +7,7 @@ use redoubt_admin::{Error, Kind, Result};
 
 use crate::ctl::Ctl;
 
-/// What follows when a verb has failed for one group.
+/// The way to go on when a verb has failed for one group.
 #[derive(Clone, Copy, PartialEq)]
 pub enum OnFailure {
     GoOn,

@@ -1,9 +1,9 @@
-//! What the proxy knows of commands: whether one may run twice, and what it does to its connection.
+//! The proxy's table of commands: whether one may run twice, and what it does to its connection.
 //!
 //! A command that is not listed counts as a write, which is never wrong for a command about keys. `tests/proxy/commands.rs` compares
 //! the lists with the flags that the nodes report.
 
-/// What a command changes, which decides whether it may be sent again.
+/// The effect of a command, which decides whether it may be sent again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Effect {
     /// It changes at most its own connection.

@@ -48,7 +48,7 @@ use state::State;
 /// The bytes that may wait for one side before the proxy stops reading from the other.
 const PAUSE_BYTES: usize = 1 << 20;
 
-/// What all clients of a proxy share.
+/// The state that all clients of a proxy share.
 #[derive(Debug)]
 pub struct Terms {
     /// The longest wait for a master.
@@ -74,7 +74,7 @@ pub enum Input<'a> {
     MasterChanged,
 }
 
-/// What the driver has to do, besides writing [`Client::to_client`] and [`Client::to_node`].
+/// A task for the driver, besides writing [`Client::to_client`] and [`Client::to_node`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Output {
     /// Open a link to the master, as soon as one is known.

@@ -1,4 +1,4 @@
-//! What a client has made of its connection, and a new link needs too: the login, the settings and the subscriptions.
+//! The state of a client's connection, which a new link needs too: the login, the settings and the subscriptions.
 //!
 //! Only commands that the node has accepted count.
 

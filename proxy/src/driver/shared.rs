@@ -1,4 +1,4 @@
-//! What the tasks of a proxy share: the configuration, the master's address, and the figures behind `/metrics`.
+//! The state that the tasks of a proxy share: the configuration, the master's address, and the figures behind `/metrics`.
 
 use std::cell::{Cell, RefCell};
 use std::io;

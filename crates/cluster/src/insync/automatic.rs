@@ -1,4 +1,4 @@
-//! When a shard's automatic set begins, and which acts of an operator end it (rule 15).
+//! The beginning of a shard's automatic set, and the acts of an operator that end it (rule 15).
 //!
 //! A master that could have a set gets the wish for one, and goes on like any other that has asked. The end needs no votes, since
 //! commands such as CLUSTER SETSLOT take effect at once: the node stores a record that is off, in an epoch that leaps ahead, and

@@ -6,7 +6,7 @@ use redoubt_wire::resp::value::{Value, decode, encode_command};
 
 use super::node::Entry;
 
-/// What a request does, if it runs.
+/// The effect of a request, if it runs.
 #[derive(Debug)]
 enum Meaning {
     /// Its reply says nothing about the data.
@@ -116,7 +116,7 @@ impl Application {
                     let found =
                         Vec::from_iter(data.iter().filter(|(token, _)| tokens.contains(token)).copied());
                     let Some((named, len)) = place else {
-                        // Of a script in doubt, one of its two units may have stayed.
+                        // A script in doubt may have left just one of its two units.
                         let may_have_run = wanted == found || (wanted[1..] == found && wanted[..1] == found);
                         if found.is_empty() || (reply.is_none() && may_have_run) {
                             continue;

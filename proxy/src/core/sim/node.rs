@@ -51,7 +51,7 @@ pub struct Connection {
     watched_at: Option<usize>,
 }
 
-/// What differs between two commands.
+/// The conditions that differ between two commands.
 pub struct Weather {
     pub has_sessions: bool,
     /// The master refuses this command, and perhaps not the next.

@@ -20,7 +20,7 @@ use crate::core::model::{Cause, Replica, Target};
 use crate::core::timers::{Due, Ms};
 use crate::core::{Core, Level, Output};
 
-/// How long a Sentinel that leaves waits for the others' answers, and how long it stays at most.
+/// The time for which a Sentinel that leaves waits for the others' answers, and the longest time that it stays.
 const ANSWERS_MS: Ms = 500;
 const FAREWELL_MS: Ms = 3000;
 

@@ -1,4 +1,4 @@
-//! What one group's part of `deploy` has to know of the other groups on the same hosts.
+//! The facts that one group's part of `deploy` needs about the other groups on the same hosts.
 //!
 //! A host's facts are narrowed to the group, and its files are widened again when they are written. The Sentinel's file is
 //! shown as if the other groups' lines were deployed already, and written with those lines as the host has them. So each

@@ -1,4 +1,4 @@
-//! When an automatic set begins, and when it ends (rule 15).
+//! The plans for the beginning and the end of an automatic set (rule 15).
 //!
 //! Nobody has asked for such a set, so its absence blocks nothing. The reasons for it are only shown.
 

@@ -30,7 +30,7 @@ const MISSED: [&str; 5] =
     ["notification-script", "client-reconfig-script", "announce-ip", "announce-port", "rename-command"];
 const ALL_RIGHTS: [&str; 4] = ["on", "~*", "&*", "+@all"];
 
-/// What is not kept, each as a sentence.
+/// The things that an adoption does not keep, each as a sentence.
 pub type Losses = BTreeSet<String>;
 
 fn is_decided(name: &str) -> bool {
