@@ -35,6 +35,9 @@ impl Cluster {
     pub(super) fn tend_automatic_set(&mut self) {
         if !self.table.migrating.is_empty() || !self.table.importing.is_empty() {
             self.insync.open_slot_at = Some(self.now.ms);
+        } else if self.has_automatic_set() && !self.members[self.me].is_master() {
+            // Another master has begun the set anew, and this node must not end it when it takes over.
+            self.insync.open_slot_at = None;
         }
         self.follow_engine_to_end();
         if let Some(why) = self.reason_to_end() {
