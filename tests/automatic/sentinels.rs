@@ -10,7 +10,7 @@ use redoubt_harness::server::{Server, ServerSpec};
 use redoubt_harness::wait;
 
 use crate::tutorial::Tutorial;
-use crate::{LIMIT, answers, ctl, field, is_member, obeys, ours, shows};
+use crate::{LIMIT, answers, ctl, field, is_member, is_protected, obeys, ours, say, shows};
 
 const ENDED: &str = "are no longer protected";
 
@@ -209,6 +209,62 @@ async fn failovers_go_on_after_all_sentinels_have_got_new_files() {
 }
 
 #[tokio::test]
+async fn a_restart_of_everything_with_the_first_files_waits_for_the_last_master_and_needs_nobody() {
+    for line in ["appendonly yes", "appendonly no"] {
+        let mut tutorial = Tutorial::protected(&[line]).await;
+        let files = tutorial.nodes.iter().map(|node| fs::read(node.dir().join("server.conf")).unwrap());
+        let files = Vec::from_iter(files);
+        tutorial.nodes[0].kill().unwrap();
+        let last = tutorial.master().await;
+        tutorial.write("second").await;
+        obeys(&tutorial.nodes[last], "SAVE").await;
+        (0..3).for_each(|s| tutorial.renew_file(s));
+        tutorial.nodes[1..].iter_mut().for_each(|node| node.kill().unwrap());
+        for (node, file) in tutorial.nodes.iter().zip(files) {
+            fs::write(node.dir().join("server.conf"), file).unwrap();
+        }
+        let last_port = tutorial.nodes[last].port();
+        try_join_all(tutorial.servers().filter(|it| it.port() != last_port).map(Server::revive))
+            .await
+            .unwrap();
+        tutorial.logs("or else all Sentinels and all nodes").await;
+        tutorial.revive().await;
+        assert_eq!(tutorial.read().await, "second", "{line}");
+        tutorial.survives_its_master().await;
+    }
+}
+
+#[tokio::test]
+async fn sentinels_that_were_replaced_at_other_addresses_count_after_the_advised_prune() {
+    let mut tutorial = Tutorial::protected(&[]).await;
+    let epoch = field(&tutorial.nodes[0], "insync_epoch").await;
+    tutorial.sentinels[1..].iter_mut().for_each(|sentinel| sentinel.kill().unwrap());
+    tutorial.sentinels.truncate(1);
+    for number in [3, 4] {
+        tutorial.add_sentinel(&ours(), number).await;
+    }
+    explains(&tutorial.sentinels[0], "send SENTINEL PRUNE m").await;
+    for sentinel in &tutorial.sentinels {
+        say(sentinel, "SENTINEL PRUNE m").await;
+    }
+    tutorial.is_told_after(0, &epoch).await;
+    tutorial.survives_its_master().await;
+}
+
+#[tokio::test]
+async fn replicas_that_know_their_master_by_another_name_get_a_set() {
+    let mut tutorial = Tutorial::start(&ours(), 0, &[]).await;
+    for replica in &tutorial.nodes[1..] {
+        obeys(replica, &format!("REPLICAOF localhost {}", tutorial.nodes[0].port())).await;
+    }
+    for number in 0..3 {
+        tutorial.add_sentinel(&ours(), number).await;
+    }
+    let is_whole = async || is_protected(&tutorial.nodes[0]).await.then_some(()).ok_or("no");
+    wait::calmly_until("writes are protected", LIMIT, is_whole).await.unwrap();
+}
+
+#[tokio::test]
 async fn a_sentinel_with_a_new_file_does_not_end_the_set_for_the_only_replica_that_it_knows() {
     let mut tutorial = Tutorial::protected(&[]).await;
     let [master, member, spare] = tutorial.roles().await;
@@ -223,6 +279,29 @@ async fn a_sentinel_with_a_new_file_does_not_end_the_set_for_the_only_replica_th
     tutorial.revive().await;
     tutorial.master().await;
     assert!(tutorial.servers().all(|server| !server.log().contains(ENDED)));
+}
+
+#[tokio::test]
+async fn the_takeover_of_one_master_does_not_look_like_a_loss_to_another_of_the_same_sentinels() {
+    let mut tutorial = Tutorial::protected(&["appendonly yes"]).await;
+    let mut other = Tutorial::start(&ours(), 0, &[]).await;
+    for sentinel in &tutorial.sentinels {
+        obeys(sentinel, &format!("SENTINEL MONITOR other 127.0.0.1 {} 2", other.nodes[0].port())).await;
+    }
+    shows(&other.nodes[0], "insync_replicas", "1").await;
+    other.nodes[0].kill().unwrap();
+    let has_successor = async || {
+        let protected = [is_protected(&other.nodes[1]).await, is_protected(&other.nodes[2]).await];
+        protected.iter().position(|it| *it).ok_or("no")
+    };
+    let master = 1 + wait::calmly_until("a replica has taken over", LIMIT, has_successor).await.unwrap();
+    other.nodes[master].kill().unwrap();
+    obeys(&other.nodes[3 - master], "REPLICAOF NO ONE").await;
+    let named = format!("address=127.0.0.1:{}", other.nodes[3 - master].port());
+    answers(&tutorial.sentinels[0], "INFO sentinel", &named).await;
+    tutorial.survives_its_master().await;
+    let epoch = field(&tutorial.nodes[0], "insync_epoch").await;
+    assert!(epoch.parse::<u64>().unwrap() < 1000, "{epoch}");
 }
 
 #[tokio::test]

@@ -34,14 +34,18 @@ impl Tutorial {
             replica.follows(&tutorial.nodes[0], LIMIT).await.unwrap();
         }
         for number in 0..sentinels {
-            let spec = ServerSpec::with_file(&format!("sentinel-{number}"), &programs.sentinel, &[]);
-            let spec = spec.line(Tutorial::watching(&tutorial.nodes[0]));
-            tutorial.sentinels.push(spec.start(&tutorial.scratch).await.unwrap());
+            tutorial.add_sentinel(programs, number).await;
         }
         for sentinel in &tutorial.sentinels {
             answers(sentinel, "INFO sentinel", &format!("slaves=2,sentinels={sentinels}")).await;
         }
         tutorial
+    }
+
+    pub async fn add_sentinel(&mut self, programs: &Binaries, number: usize) {
+        let spec = ServerSpec::with_file(&format!("sentinel-{number}"), &programs.sentinel, &[]);
+        let spec = spec.line(Tutorial::watching(&self.nodes[0]));
+        self.sentinels.push(spec.start(&self.scratch).await.unwrap());
     }
 
     /// The three lines of a Sentinel's file.

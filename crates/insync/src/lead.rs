@@ -35,7 +35,7 @@ pub enum Purpose<C> {
     Replace(C),
     /// The Sentinels end an automatic set, whether or not its master is in reach.
     End(Ending),
-    /// The Sentinels have lost their records or their seats, and make a new record around the master that still serves.
+    /// The Sentinels have lost their records or their seats, and make a new record from what the nodes know.
     Refound,
 }
 

@@ -110,7 +110,7 @@
 //!
 //! # Automatic sets
 //!
-//! Rule 15 only says when the first and the last record are made, so the argument holds between them. Three things are new:
+//! Rule 15 only says when the first and the last record are made, so the argument holds between them. Four things are new:
 //!
 //! - **The first record protects the writes before it too.** Its only member is the master that has acknowledged them, and a replica
 //!   joins with all of them (7). Every Sentinel, or every node of the shard, has voted for it, so no usual election follows.
@@ -119,6 +119,8 @@
 //!   Sentinels end a set without a majority only for SENTINEL FAILOVER. One that merely stops could be cut off with a former master.
 //! - **A master that has lost its folder serves**, since it cannot know of the set. What it acknowledges before a voter reaches it is not
 //!   promised. It is a new copy and knows no epoch, so no member follows it (10), and the writes before are safe.
+//! - **Sentinels that have all lost their files** ask the nodes. A master keeps its last set on its disk, and only a member of that set
+//!   can have replaced it (4). So when all members are back, and none knows of a later record, the fullest copy goes on.
 //!
 //! # When the promise is given up
 //!

@@ -38,7 +38,7 @@ use self::wish::Call;
 use crate::followers::Zoning;
 use crate::master_state::{MasterState, OwnDisk, Stall};
 use crate::mistakes::{Mistake, Planted};
-use crate::{CopyId, Ms, Refusal, Settings, Sickness, Site, State, Status, Terms, Zone};
+use crate::{CopyId, Ms, Refusal, Set, Settings, Sickness, Site, State, Status, Terms, Zone};
 
 #[derive(Clone, Debug)]
 enum Role {
@@ -63,6 +63,10 @@ pub struct Member {
     has_left_set: bool,
     /// A person has named this replica's master, which it has yet to meet.
     is_redirected: bool,
+    /// The last automatic set that the node has served, with its epoch.
+    served: Option<(u64, Set)>,
+    /// The copy that the node held before its start.
+    former_copy: Option<CopyId>,
     provenance: Provenance,
     /// The node has loaded only the sound part of its files, and has had no other data since.
     is_damaged: bool,
@@ -109,6 +113,8 @@ impl Member {
             settings,
             has_left_set: false,
             is_redirected: false,
+            served: None,
+            former_copy: None,
             provenance: Provenance::Trusted,
             is_damaged: false,
             priority: crate::USUAL_PRIORITY,
@@ -483,6 +489,10 @@ impl Member {
             lossless_since: self.membership.lossless.map_or(0, |lossless| lossless.since),
             settings: self.is_on().then_some(self.membership.terms.settings),
             set: self.master_state().map(|master_state| master_state.set.clone()),
+            last_set: if self.is_serving() { None } else { self.last_set().cloned() },
+            former_copy: self
+                .former_copy
+                .filter(|former| self.is_automatic() && !self.copy.has_file_of(*former)),
             site: if self.settings.is_on() || self.is_on() { self.site } else { Site::NONE },
             serving_site: self.serving_site(),
             zones: self.master_state().and_then(MasterState::zones),

@@ -65,6 +65,10 @@ pub struct Status {
     pub settings: Option<Settings>,
     /// `insync_set`: the in-sync set, on a master that serves or is stalled.
     pub set: Option<Set>,
+    /// `insync_last_set`: the automatic set of that record, on a node that has served it and does so no more.
+    pub last_set: Option<Set>,
+    /// `insync_former_copy`: under an automatic set, the copy that the node held before its start, if the id does not tell it.
+    pub former_copy: Option<CopyId>,
     /// `insync_site`: the node's site, if it has one and is meant for a set.
     pub site: Site,
     /// `insync_serving_site`: the site that serves, if there is one.
@@ -116,6 +120,8 @@ impl Status {
             lossless_since: number("insync_lossless_since")?,
             settings: field("insync_settings").and_then(Settings::parse),
             set: field("insync_set").and_then(Set::parse),
+            last_set: field("insync_last_set").and_then(Set::parse),
+            former_copy: field("insync_former_copy").and_then(CopyId::parse),
             site: field("insync_site").and_then(Site::parse).unwrap_or_default(),
             serving_site: field("insync_serving_site").and_then(Site::parse).unwrap_or_default(),
             zones: field("insync_zones").and_then(|word| word.parse().ok()),
@@ -148,6 +154,12 @@ impl fmt::Display for Status {
         if let Some(set) = &self.set {
             write!(f, "insync_set:{set}\r\ninsync_replicas:{}\r\n", set.replicas())?;
             write!(f, "insync_unacknowledged_bytes:{}\r\n", self.unacknowledged_bytes)?;
+        }
+        if let Some(set) = &self.last_set {
+            write!(f, "insync_last_set:{set}\r\n")?;
+        }
+        if let Some(copy) = self.former_copy {
+            write!(f, "insync_former_copy:{copy}\r\n")?;
         }
         for (name, site) in [("insync_site", self.site), ("insync_serving_site", self.serving_site)] {
             if site.is_named() {

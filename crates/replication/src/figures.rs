@@ -20,6 +20,7 @@ impl Replication {
             connected_replicas: self.feed.replica_count(),
             good_replicas: self.feed.good_replicas(),
             replicas: self.feed.replica_infos(now_ms),
+            waiting_replicas: self.feed.waiting_replicas(),
             failover: self.failover_state(),
             replid: lineage.replid(),
             replid2: lineage.replid2(),

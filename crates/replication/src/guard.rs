@@ -4,7 +4,7 @@
 //! a replica has said that it holds writes which this master forgot (`REPLCONF ahead <ms>`; `hold.rs` is the replica's side).
 //! A confirmation by a person or a supervisor ends both, and tells the replicas to follow.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use redoubt_wire::log::Level;
 
@@ -16,6 +16,9 @@ use super::options::ReplicaOptions;
 /// The maximum number of replicas whose reports of being ahead of this master are kept. Any one of them is enough to
 /// refuse writes.
 const MOST_AHEAD: usize = 64;
+
+/// The maximum number of replicas that a waiting master names.
+const MOST_WAITING: usize = 64;
 
 /// The reasons why this node may not act as the master yet.
 #[derive(Debug)]
@@ -33,6 +36,8 @@ pub(super) struct Guard {
     waits: bool,
     /// The replicas that hold more data than this master, by address, and until when each holds back.
     ahead: BTreeMap<String, u64>,
+    /// The hosts and ports of the replicas that have come while this master waits for its automatic set.
+    waiting: BTreeSet<(String, i64)>,
     /// An operator declared this node's data a restore.
     restored: bool,
 }
@@ -46,6 +51,7 @@ impl Guard {
             started_empty: false,
             waits: false,
             ahead: BTreeMap::new(),
+            waiting: BTreeSet::new(),
             restored: false,
         }
     }
@@ -156,6 +162,22 @@ impl Feed {
             vouched: if has_set { self.insync.vouched() } else { 0 },
             is_waiting: self.insync.is_waiting(),
         }
+    }
+
+    /// Notes a replica that has asked for the [introduction](Feed::introduction). A master that waits for its set attaches none, and
+    /// Sentinels with new files have no other way to find them.
+    pub fn note_caller(&mut self, options: &ReplicaOptions, peer_ip: &str) {
+        if !self.insync.is_waiting() || !self.insync.is_automatic() {
+            self.guard.waiting.clear();
+        } else if options.listening_port > 0 && self.guard.waiting.len() < MOST_WAITING {
+            let host = options.ip_address.as_deref().unwrap_or(peer_ip).escape_debug();
+            self.guard.waiting.insert((host.to_string(), options.listening_port));
+        }
+    }
+
+    /// The hosts and ports of the replicas that wait together with this master.
+    pub(super) fn waiting_replicas(&self) -> Vec<(String, i64)> {
+        if self.insync.is_waiting() { self.guard.waiting.iter().cloned().collect() } else { Vec::new() }
     }
 
     /// Handles a replica's report that it has writes which this master forgot, and that it holds back for `for_ms`

@@ -172,6 +172,8 @@ pub struct ReplicationInfo {
     pub good_replicas: Option<usize>,
     /// The replicas that get a line of their own in INFO.
     pub replicas: Vec<ReplicaInfo>,
+    /// The hosts and ports of the replicas that cannot attach, since this master waits for its automatic set.
+    pub waiting_replicas: Vec<(String, i64)>,
     /// The progress of the running FAILOVER, if any.
     pub failover: FailoverState,
     /// `master_replid`.
@@ -211,6 +213,9 @@ impl ReplicationInfo {
             let ReplicaInfo { ip, port, state, ack_offset, lag_seconds } = replica;
             let line = format!("ip={ip},port={port},state={state},offset={ack_offset},lag={lag_seconds}");
             field(&format!("slave{i}"), &line);
+        }
+        for (i, (ip, port)) in self.waiting_replicas.iter().enumerate() {
+            field(&format!("waiting_replica{i}"), &format!("ip={ip},port={port}"));
         }
         if self.write_delay_ms > 0 {
             field("repl_write_delay_ms", &self.write_delay_ms);
@@ -318,6 +323,7 @@ mod tests {
             upstream: None,
             connected_replicas: 2,
             good_replicas: Some(1),
+            waiting_replicas: Vec::new(),
             replicas: vec![ReplicaInfo {
                 ip: "10.0.0.2".into(),
                 port: 6380,

@@ -9,6 +9,7 @@
 //! #= epoch 9 from 4120
 //! #= former <replication id> 4096      the histories before the last one, each with the offset at which it was left
 //! #= lossless 5-9                      the records that are known to have lost nothing
+//! #= served <copy>,<copy>             the automatic set of the stored terms, if this node was its master
 //! #= sound 00000000000000005310        the append-only file takes every change, and is on disk up to this offset
 //! ```
 //!
@@ -18,7 +19,7 @@
 use std::fmt;
 
 use redoubt_insync::start::{Notes, Place};
-use redoubt_insync::{CopyId, Lossless};
+use redoubt_insync::{CopyId, Lossless, Set};
 
 use super::lineage::{Lineage, ReplId};
 
@@ -42,6 +43,7 @@ pub struct Past {
     /// The former histories, and the one that has followed them.
     formers: (Vec<At>, Option<ReplId>),
     pub(super) lossless: Option<Lossless>,
+    pub(super) served: Option<Set>,
 }
 
 /// The epoch of the data from an offset on.
@@ -75,6 +77,7 @@ impl Past {
             synced_offset: 0,
             formers: (Vec::new(), None),
             lossless: None,
+            served: None,
         }
     }
 
@@ -173,6 +176,7 @@ impl Past {
                 past.formers.1 = past.histories.last().copied();
             }
             (["lossless", epochs], Some(past)) => past.lossless = Lossless::parse(epochs),
+            (["served", set], Some(past)) => past.served = Set::parse(set),
             // Require all digits: a number that was cut off would let a short file pass.
             ([state @ ("sound" | "fails"), offset], Some(past)) if offset.len() == 20 => {
                 (past.synced_offset, past.is_sound) = (offset.parse().ok()?, *state == "sound");
@@ -205,6 +209,7 @@ impl fmt::Display for Past {
                 .try_for_each(|(replid, end)| writeln!(f, "{NOTE} former {replid} {end}"))?;
         }
         self.lossless.iter().try_for_each(|epochs| writeln!(f, "{NOTE} lossless {epochs}"))?;
+        self.served.iter().try_for_each(|set| writeln!(f, "{NOTE} served {set}"))?;
         // The last line keeps its length, so that it changes in place: cheaply, and also on a full disk.
         let state = if self.is_sound { "sound" } else { "fails" };
         writeln!(f, "{NOTE} {state} {:020}", self.synced_offset)

@@ -58,6 +58,9 @@ impl Recorder {
             if let Some(lossless) = past.and_then(|past| past.lossless) {
                 feed.insync.learn_lossless(lossless);
             }
+            if let Some(past) = past {
+                feed.insync.recall_last_run(past.copy, past.served.clone());
+            }
             if let (Some(past), Some((replid, _))) = (past, end) {
                 feed.recall_formers(past.formers_of(replid));
             }
@@ -128,6 +131,9 @@ impl Recorder {
         }
         past.follow(present);
         past.note_origin(present, lineage, insync.lossless());
+        if past.served.as_ref() != insync.last_set() {
+            past.served = insync.last_set().cloned();
+        }
 
         let waits = files.synced_offset.is_some() && !replication.planted.is(Mistake::VouchesBeforeSync);
         self.unsynced_from = if waits { past.end_of_epoch(self.lasting_epoch) } else { None };

@@ -3,12 +3,14 @@
 //! - The set begins by itself, and its promise holds like that of any other.
 //! - It ends only for a reason that one of the operator's acts has given, since all last agreed.
 //! - It then forms again by itself, and the promise begins anew. The run promises nothing in between.
-//! - No power cut needs a person.
+//! - No power cut needs a person, and neither does a restart of everything in which the Sentinels get new files.
 
 use rand::RngExt;
+use rand::seq::SliceRandom;
 use redoubt_history::Event;
 use redoubt_insync::Ending;
 use redoubt_sentinel::core::insync::Record;
+use redoubt_simnode::Persistence;
 
 use super::brain::Brain;
 use super::checks::Rule;
@@ -16,7 +18,7 @@ use super::faults::Nemesis;
 use super::node::Life;
 use super::plan::Scenario;
 use super::run::await_agreement;
-use super::time::{SECOND, Us};
+use super::time::{MS, SECOND, Us};
 use super::world::World;
 
 /// The operator's acts since all last agreed, and their effect.
@@ -52,7 +54,12 @@ pub(super) fn story(world: &mut World) -> Us {
         }
     }
     nemesis.peace(world);
-    slowest.max(await_set(world))
+    slowest = slowest.max(await_set(world));
+    if world.violation.is_none() && world.plan.persistence != Persistence::Snapshots && world.rng.random() {
+        world.restart_with_first_files();
+        slowest = slowest.max(await_set(world));
+    }
+    slowest
 }
 
 /// Waits until all agree on a whole set. If the last one has ended, the promise begins anew.
@@ -82,6 +89,29 @@ impl World {
                 let count = self.rng.random_range(1..=self.sentinels.len());
                 self.shut_sentinels_down((s..s + count).map(|s| s % self.sentinels.len()).collect(), nemesis);
             }
+        }
+    }
+
+    /// Kills all members, and starts them in any order with the configuration that they began with. The nodes keep their data.
+    fn restart_with_first_files(&mut self) {
+        // The files then name a master that has been replaced, by one that has gone on for a while.
+        if let Some(master) = self.told(0, 0).filter(|_| self.rng.random()) {
+            self.kill_node(master);
+            self.run(self.plan.service_bound());
+        }
+        let mut hosts = Vec::from_iter(0..self.sentinels.len() + self.nodes.len());
+        (0..self.sentinels.len()).for_each(|s| self.lose_file(s));
+        for n in 0..self.nodes.len() {
+            if self.servers[n].life != Life::Dead {
+                self.kill_node(n);
+            }
+            self.nodes[n].config.master = (n > 0).then(|| self.node_address(0));
+        }
+        hosts.shuffle(&mut self.rng);
+        for host in hosts {
+            let pause = self.rng.random_range(0..3 * self.plan.timers.publish_period * MS);
+            self.run(pause);
+            self.start_host(host);
         }
     }
 

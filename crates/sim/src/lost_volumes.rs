@@ -66,7 +66,7 @@ impl World {
         }
     }
 
-    fn start_host(&mut self, host: Host) {
+    pub(super) fn start_host(&mut self, host: Host) {
         match host.checked_sub(self.sentinels.len()) {
             Some(n) => self.start_node(n),
             None => self.start_sentinel(host),

@@ -200,6 +200,7 @@ impl Node {
             }
             Replconf::Introduce if self.is_loading() => Err(LOADING.into()),
             Replconf::Introduce => {
+                self.repl.feed.note_caller(&session.options, PEER_IP);
                 Ok(Some(format!("OK {}", self.repl.feed.introduction(now_ms, self.id.clone()))))
             }
             Replconf::Ahead(for_ms) => {

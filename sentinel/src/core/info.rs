@@ -29,7 +29,7 @@ pub struct Info {
     pub has_keys: Option<bool>,
     /// The node's `role`.
     pub role: Option<Role>,
-    /// The replicas that a master lists in its `slave<N>` lines.
+    /// The replicas that a master lists in its `slave<N>` and `waiting_replica<N>` lines.
     pub replicas: Vec<ReplicaLine>,
     /// `master_link_down_since_seconds`, in milliseconds.
     pub link_down_ms: Ms,
@@ -133,7 +133,11 @@ impl Info {
                 // Some versions report -1 for a link that was never up; count that as 0.
                 self.link_down_ms = value.parse::<i64>().map_or(0, |s| s.max(0) as Ms * 1000);
             }
-            _ if field.strip_prefix("slave").is_some_and(|n| n.starts_with(|c: char| c.is_ascii_digit())) => {
+            _ if matches!(
+                field.trim_end_matches(|c: char| c.is_ascii_digit()),
+                "slave" | "waiting_replica"
+            ) =>
+            {
                 // A client that copies the dataset and listens on no port, such as a backup tool, is not a replica to
                 // watch.
                 self.replicas.extend(replica_line(value).filter(|line| line.addr.1 != 0));

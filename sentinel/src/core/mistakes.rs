@@ -31,6 +31,8 @@ pub enum Mistake {
     EndsForAbsentReplica,
     /// In-sync rule 15: an automatic set goes on with the fullest copy while the node of a member is away.
     RecoversWithoutMember,
+    /// In-sync rule 15: Sentinels with new files go on with the fullest copy while the node of a member is away.
+    RefoundsWithoutMember,
     /// A master may drop a replica although most Sentinels reach only that replica.
     DropsUnasked,
     /// A sick master stays the master.

@@ -251,6 +251,8 @@ fn replconf(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
         Replconf::Introduce if cx.loading() == Loading::Exclusive => return Err(LOADING),
         Replconf::Introduce => {
             let node = cx.member().ok().map(|member| member.visit(|cluster, _| cluster.id().to_string()));
+            let (replication, session) = cx.replication_and_session();
+            replication.feed.note_caller(&session.replica_options, ip_of(&session.addr));
             let introduction = cx.replication().feed.introduction(cx.monotonic_ms(), node);
             reply.simple(&format!("OK {introduction}"));
         }

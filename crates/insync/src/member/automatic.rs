@@ -5,12 +5,25 @@
 use super::{Member, Membership, Output, Provenance, Role};
 use crate::mistakes::Mistake;
 use crate::record::EPOCHS_WITHOUT_MAJORITY;
-use crate::{Beat, Ending, Settings, Terms};
+use crate::{Beat, CopyId, Ending, Set, Settings, Terms};
 
 impl Member {
     /// Whether the node knows of an automatic set in force.
     pub fn is_automatic(&self) -> bool {
         self.membership.terms.settings.is_automatic
+    }
+
+    /// The automatic set of the newest record that the node knows, if the node was its master. Sentinels that have lost the record
+    /// go by that.
+    pub fn last_set(&self) -> Option<&Set> {
+        let (epoch, set) = self.served.as_ref()?;
+        (self.is_automatic() && *epoch == self.membership.terms.epoch).then_some(set)
+    }
+
+    /// Takes in the copy that the node held before its start, and its [`Member::last_set`] at that time.
+    pub fn recall_last_run(&mut self, copy: CopyId, last_set: Option<Set>) {
+        self.former_copy = Some(copy);
+        self.served = last_set.map(|set| (self.membership.terms.epoch, set));
     }
 
     /// Makes a master wait for the voters, because it has found its file about the set damaged.

@@ -106,6 +106,7 @@ impl Member {
         let was_alone = master_state.set.replicas() == 0;
         self.membership.serve(terms);
         self.solitude.answer();
+        self.served = terms.settings.is_automatic.then(|| (terms.epoch, set.clone()));
         (self.provenance, self.is_damaged) = (Provenance::Trusted, false);
         master_state.told(terms, set, &mut self.outputs);
         let (epoch, replicas) = (terms.epoch, master_state.replica_names().join(", "));

@@ -381,6 +381,13 @@ mod tests {
     }
 
     #[test]
+    fn the_stored_set_that_a_master_has_served_is_kept() {
+        let stored = include_str!("../../../tests/stored/served/dump.rdb.insync");
+        assert!(stored.contains("#= served "));
+        assert_eq!(Memory::from_file(stored.as_bytes()).unwrap().summed_text(), stored);
+    }
+
+    #[test]
     fn stored_terms_name_their_serving_site() {
         let memory = Memory::parse(include_str!("../../../tests/stored/sites/dump.rdb.insync")).unwrap();
         assert_eq!((memory.terms.epoch, memory.terms.settings.serving.name()), (29, "south"));

@@ -57,7 +57,7 @@ impl Leader {
                 "All nodes of the in-sync set of {name} have restarted with data loss, as in a power cut. {addr} has the most data and goes on (recover-after-power-cut). Writes that no disk had synced are lost."
             )),
             Purpose::Refound => Some(format!(
-                "The Sentinels of {name} have lost their record of the in-sync set. They make a new one around {addr}, which still serves"
+                "The Sentinels of {name} have lost their record of the in-sync set. They make a new one from what the nodes know, and {addr} goes on"
             )),
             _ => None,
         };

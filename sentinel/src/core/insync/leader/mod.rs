@@ -9,6 +9,7 @@
 //! | `scene.rs` | the input |
 //! | `plan.rs`, `view.rs` | whether a change is due, and the questions to the planner |
 //! | `automatic.rs` | when an automatic set begins and ends |
+//! | `refounding.rs` | a new record in the place of a lost one |
 //! | `seats.rs` | which Sentinels count |
 //! | `sites.rs` | Sentinels and nodes that stand by at another site |
 //! | `stand.rs` | the steps up to the reading |
@@ -20,6 +21,7 @@ mod automatic;
 mod lead;
 mod objection;
 mod plan;
+mod refounding;
 mod scene;
 mod seats;
 mod sites;

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use redoubt_insync::plan::{self, Obstacle, Switchover, View};
 use redoubt_insync::record::Holder;
-use redoubt_insync::{CopyId, FEWEST_VOTERS, Set, Settings, Sickness, State};
+use redoubt_insync::{CopyId, Set, Settings, Sickness, State};
 
 use super::scene::Node;
 use super::{Leader, Purpose, Scene};
@@ -100,8 +100,10 @@ impl Leader {
             if let (None, Some(plan)) = (in_force, scene.plan_refounding(None, nodes)) {
                 return Ok(Some(plan));
             }
+            let is_automatic = node.seen.status.settings.is_some_and(|settings| settings.is_automatic);
+            let or_nodes = if is_automatic { ", or else all Sentinels and all nodes" } else { "" };
             return Err(format!(
-                "{} knows a record of epoch {}, which this Sentinel lacks. Start the Sentinels that have it. If their files are lost: {}. For a fresh start, stop the nodes and remove their *.insync files",
+                "{} knows a record of epoch {}, which this Sentinel lacks. Start the Sentinels that have it{or_nodes}. If their files are lost: {}. For a fresh start, stop the nodes and remove their *.insync files",
                 node.addr.name(true),
                 node.seen.status.epoch,
                 scene.way_out()
@@ -346,27 +348,6 @@ impl Scene<'_> {
         let master = nodes.iter().find(|node| node.key == choice.master);
         let settings = master.map_or(settings, |master| settings.served_from(master.seen.status.site));
         Ok(Plan::of(Purpose::Replace(Cause::AcceptLoss), choice, nodes, settings))
-    }
-
-    /// Plans a new record around a master that serves, if the Sentinels lack its record, or have `base` and have lost most of its seats.
-    /// The master and its set stay, so nothing is lost. No other majority may be left: as many Sentinels vote as `base` has seats,
-    /// and every member is in reach and has heard of no later leader.
-    fn plan_refounding(&self, base: Option<&Record>, nodes: &[Node<'_>]) -> Option<Plan> {
-        let master =
-            nodes.iter().find(|node| node.key == self.named && node.seen.status.state == State::Serving)?;
-        let (status, seats) = (&master.seen.status, self.seats_in_reach());
-        let has_lost_record = base.is_none_or(|base| {
-            let all = &base.seats | &base.former_seats;
-            base.epoch <= status.epoch && !base.is_majority(&seats) && seats.len() >= all.len()
-        });
-        let set = status.set.as_ref().filter(|_| has_lost_record && self.has_listened)?;
-        let is_undisturbed = set.0.iter().all(|copy| nodes.iter().any(|node| node.copy() == *copy))
-            && nodes.iter().all(|node| node.seen.status.promised <= status.promised);
-        let has_all_voters = seats.len() >= FEWEST_VOTERS
-            && self.check_founders(seats.len()).and(self.check_everybody(&seats)).is_ok();
-        let settings = status.settings.filter(|settings| !settings.serving.is_named())?;
-        (is_undisturbed && has_all_voters)
-            .then(|| Plan { set: set.clone(), ..Plan::new(Purpose::Refound, master, settings) })
     }
 
     /// Plans the first record of the listed nodes, under the conditions of `founding.rs`.

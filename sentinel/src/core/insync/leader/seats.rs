@@ -51,8 +51,16 @@ impl Scene<'_> {
             return Ok(());
         }
         let all = &record.seats | &record.former_seats;
+        let or_prune = if seats.len() >= all.len() && self.peers.iter().any(|peer| peer.is_down) {
+            format!(
+                " If they were replaced at other addresses, send SENTINEL PRUNE {} to all Sentinels.",
+                self.cfg.name
+            )
+        } else {
+            String::new()
+        };
         Err(format!(
-            "only {} of the {} Sentinels that keep the record are in reach with their files. Start the others. If their files are lost: {}",
+            "only {} of the {} Sentinels that keep the record are in reach with their files. Start the others.{or_prune} If their files are lost: {}",
             all.intersection(seats).count(),
             all.len(),
             self.way_out()

@@ -318,7 +318,10 @@ impl Leader {
             let promised = node.link.seen.as_ref()?.status.promised;
             (scene.answers(node.link) || !self.is_of_takeover(promised)).then_some(promised)
         });
-        let of_hellos = [scene.current_epoch, scene.highest_named].into_iter();
+        // All masters share the current epoch. A record that followed another master's leap would look like an accepted loss.
+        let has_leapt_elsewhere = self.in_force().is_some_and(|it| has_leapt(it.epoch, scene.current_epoch));
+        let shared = if has_leapt_elsewhere { 0 } else { scene.current_epoch };
+        let of_hellos = [shared, scene.highest_named].into_iter();
         let others = of_nodes.chain(of_hellos.filter(|epoch| !self.is_of_takeover(*epoch)));
         let others = others.chain([self.promised_elsewhere]);
         let known = others.filter(|epoch| *epoch < HIGHEST_EPOCH).fold(scene.promised, u64::max);
