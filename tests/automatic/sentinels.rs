@@ -149,6 +149,18 @@ async fn a_replica_that_was_made_a_master_by_mistake_is_taken_back() {
 }
 
 #[tokio::test]
+async fn a_replica_that_was_made_a_master_while_its_own_restarted_empty_keeps_the_data() {
+    let mut tutorial = Tutorial::protected(&["save ''"]).await;
+    let [master, member, _] = tutorial.roles().await;
+    tutorial.sentinels.iter().for_each(|sentinel| sentinel.freeze().unwrap());
+    tutorial.nodes[master].kill().unwrap();
+    obeys(&tutorial.nodes[member], "REPLICAOF NO ONE").await;
+    tutorial.nodes[master].restart().await.unwrap();
+    tutorial.sentinels.iter().for_each(|sentinel| sentinel.thaw().unwrap());
+    assert_eq!(tutorial.read().await, "first");
+}
+
+#[tokio::test]
 async fn failover_to_the_spare_and_its_priority_take_it_into_the_set() {
     let tutorial = Tutorial::protected(&[]).await;
     let [master, _, spare] = tutorial.roles().await;

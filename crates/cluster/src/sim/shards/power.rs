@@ -52,12 +52,15 @@ impl World {
             self.shards.chosen.insert(self.nodes[host].member().copy(), Exception::NoCopy);
         }
         let others = match base.settings.is_automatic {
-            // A member that is away with its copy has to be waited for.
-            true => self
-                .members_of(base)
-                .iter()
-                .all(|member| self.bus(*member).is_some())
-                .then(|| base.holders().filter_map(|holder| self.host_of(holder.addr?)).collect()),
+            true => {
+                if let Some(away) = self.members_of(base).into_iter().find(|it| self.bus(*it).is_none()) {
+                    self.checks.break_rule(
+                        self.now,
+                        format!("host {host} recovers while host {away} is away with its copy"),
+                    );
+                }
+                Some(base.holders().filter_map(|holder| self.host_of(holder.addr?)).collect())
+            }
             false => self.hosts_with_files(base),
         };
         let Some(others) = others else {

@@ -11,6 +11,7 @@ use super::stand::ORDER_MS;
 use super::{Leader, Plan, Purpose, Scene, Voter, Watched};
 use crate::core::insync::record::{Located, Stance};
 use crate::core::insync::{Record, Seat, Seen};
+use crate::core::link::LinkKey;
 use crate::core::model::Cause;
 use crate::core::timers::Ms;
 
@@ -111,6 +112,33 @@ impl Scene<'_> {
     fn has_only_barred_replicas(&self) -> bool {
         let mut peers = self.peers.iter().filter(|peer| peer.is_in_reach());
         self.stance == Stance::Barred && peers.all(|peer| peer.stance() == Some(Stance::Barred))
+    }
+
+    /// Plans the next set if the last one has ended while its `master` restarted, and the replica `ahead` has a higher offset. The
+    /// master still waits for a record, so no replica can hold back against it and bring a usual failover about.
+    pub(super) fn plan_start_from_fullest(
+        &self,
+        master: &Node<'_>,
+        ahead: LinkKey,
+        nodes: &[Node<'_>],
+    ) -> Option<Plan> {
+        let was_automatic = master.seen.status.settings.is_some_and(|settings| settings.is_automatic);
+        if !was_automatic
+            || nodes.iter().all(|node| node.key != ahead)
+            || self.check_automatic_voters().is_err()
+        {
+            return None;
+        }
+        self.plan_around_fullest(Purpose::Start, nodes)
+    }
+
+    /// Plans an automatic set whose only member is the fullest of `nodes`.
+    pub(super) fn plan_around_fullest(&self, purpose: Purpose, nodes: &[Node<'_>]) -> Option<Plan> {
+        let view = self.view(None, nodes);
+        view.ensure_loaded().ok()?;
+        let fullest = view.ranking().first().filter(|node| node.may_lead)?.key;
+        let master = nodes.iter().find(|node| node.key == fullest)?;
+        Some(Plan::new(purpose, master, Settings::AUTOMATIC))
     }
 
     /// Checks that the Sentinels may keep an automatic set.

@@ -272,6 +272,9 @@ impl Leader {
                     return Err(format!("{name} has not said yet what it holds"));
                 }
                 if replica.offset > Some(master.seen.offset.max(1)) {
+                    if let Some(plan) = scene.plan_start_from_fullest(master, replica.key, nodes) {
+                        return Ok(Some(plan));
+                    }
                     return Err(format!("{name} holds more than the master. {}", scene.way_out()));
                 }
             }

@@ -4,7 +4,7 @@
 //! nodes take the place of the record: its master knows its set. Only a member of that set can have replaced this master. So if each
 //! member is in reach, and none knows of a later record, the nodes in reach have every acknowledged write that any node has.
 
-use redoubt_insync::{FEWEST_VOTERS, Settings, State};
+use redoubt_insync::{FEWEST_VOTERS, State};
 
 use super::scene::Node;
 use super::{Plan, Purpose, Scene};
@@ -47,7 +47,6 @@ impl Scene<'_> {
 
     /// The fullest copy goes on once the nodes of an automatic set are back undamaged, as after a power cut (rule 15).
     fn refound_after_restart(&self, least_epoch: u64, nodes: &[Node<'_>]) -> Option<Plan> {
-        self.ensure_loaded(nodes).ok()?;
         let statuses = || nodes.iter().map(|node| &node.seen.status);
         let newest = statuses().map(|status| status.epoch).max().filter(|epoch| *epoch >= least_epoch)?;
         let set =
@@ -60,9 +59,6 @@ impl Scene<'_> {
                 return None;
             }
         }
-        let view = self.view(None, nodes);
-        let fullest = view.ranking().first().filter(|node| node.may_lead)?.key;
-        let master = nodes.iter().find(|node| node.key == fullest)?;
-        Some(Plan::new(Purpose::Refound, master, Settings::AUTOMATIC))
+        self.plan_around_fullest(Purpose::Refound, nodes)
     }
 }
