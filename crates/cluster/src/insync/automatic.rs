@@ -13,10 +13,11 @@ use redoubt_insync::{Ending, FEWEST_VOTERS, Order, Settings, State, Step, Wish};
 use super::keeper::Kept;
 use super::note::{Note, ShardRecord, Verb, node_of};
 use super::{Duty, Mode, shard_number};
+use crate::id::NodeId;
 use crate::members::{Key, Node};
 use crate::message::Body;
 use crate::mistakes::Mistake;
-use crate::{Cluster, Ms, Output};
+use crate::{Cluster, Level, Ms, Output};
 
 /// The time after an open slot in which no set begins. A tool that moves slots opens one after the other.
 const AFTER_OPEN_SLOT_MS: Ms = 60_000;
@@ -47,6 +48,7 @@ impl Cluster {
             return;
         };
         let (set, is_waiting) = ([me.copy].into_iter().collect(), me.state == State::Waiting);
+        self.leave_shard_of_successor();
         let wish = match self.check_automatic_start() {
             Ok(()) => Some(Wish { set, settings: Settings::AUTOMATIC }),
             // A record that is off releases a master that has found its file damaged.
@@ -57,6 +59,26 @@ impl Cluster {
         }
         if let Some(me) = &mut self.insync.summary {
             me.wish = wish;
+        }
+    }
+
+    /// Founds a shard of its own if this master was replaced, and has slots all the same that an operator has given it meanwhile.
+    /// Neither master could have a set otherwise.
+    fn leave_shard_of_successor(&mut self) {
+        let me = &self.members[self.me];
+        let is_successor =
+            |node: &Node| node.shard == me.shard && node.config_epoch > me.config_epoch && node.is_up();
+        if me.is_voter()
+            && self.members.voters().any(|(_, node)| is_successor(node))
+            && !(self.has_set() || self.is_in_doubt() || self.scene().is_migrating())
+        {
+            self.members[self.me].shard = NodeId::random(&mut self.rng);
+            self.log(
+                Level::Notice,
+                "This master begins a new shard, since another master of its own has slots too".into(),
+            );
+            self.insync.dirty = true;
+            self.changed();
         }
     }
 

@@ -184,10 +184,10 @@ impl Cluster {
         self.insync.own.leader.drafts() == Some(leader::Purpose::Replace(redoubt_history::Cause::PowerCut))
     }
 
-    /// Whether the set of this node's shard is over, by the record of another master.
-    pub(crate) fn has_another_ended_set(&self) -> bool {
-        let end = self.own_kept().and_then(Kept::ended);
-        !self.has_set() && end.is_some_and(|end| end.master.addr != Some(self.id()))
+    /// The other node by whose record the set of this node's shard is over, if there is one.
+    pub(crate) fn other_that_ended_set(&self) -> Option<NodeId> {
+        let ender = self.own_kept()?.ended()?.master.addr?;
+        (!self.has_set() && ender != self.id()).then_some(ender)
     }
 
     /// The newest record of this node's shard, if it is in force.

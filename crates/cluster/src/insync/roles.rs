@@ -158,6 +158,10 @@ impl Cluster {
             return self.follow_master();
         }
         let (Some(kept), Some(record)) = (self.own_kept(), self.record().cloned()) else { return };
+        if record.settings.is_automatic && self.insync.summary.is_none() {
+            // The engine may know that an operator has ended the set, and made this node the master, just before a crash.
+            return;
+        }
         let was_told = (record.appointed..=record.epoch).contains(&kept.told);
         let is_master =
             |key: &Key| self.members[*key].is_master() && self.members[*key].shard == self.shard();

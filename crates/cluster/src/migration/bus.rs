@@ -31,7 +31,11 @@ impl Cluster {
     pub(super) fn is_replaced_in(&self, job: &Job) -> bool {
         let me = &self.members[self.me];
         let is_successor = |node: &Node| node.shard == me.shard && node.config_epoch > me.config_epoch;
-        (job.shards.is_some() && self.has_another_ended_set())
+        // A replica also ends an automatic set for a failover that then comes to nothing.
+        let may_lead = |id: NodeId| {
+            self.is_in_doubt() || self.members.find(&id).is_some_and(|key| self.members[key].is_master())
+        };
+        (job.shards.is_some() && self.other_that_ended_set().is_some_and(may_lead))
             || (!self.has_set() && self.members.voters().any(|(_, node)| is_successor(node)))
     }
 

@@ -218,7 +218,7 @@ pub(super) fn step(job: &mut Job, records: &mut Vec<Record>, host: &mut Host<'_>
         }
         // Only the set could have confirmed this handover. The successor that ended it has answered for the shard.
         Phase::Taking(_)
-            if job.shards.is_some() && !job.has_asked_source && host.bus.has_another_ended_set() =>
+            if job.shards.is_some() && !job.has_asked_source && host.bus.other_that_ended_set().is_some() =>
         {
             job.end(now, Outcome::Failed, "The target was replaced")
         }

@@ -9,10 +9,13 @@
 //! ```
 
 use rand::RngExt;
+use redoubt_insync::plan::PATIENCE_MS;
 use redoubt_insync::{Ending, Mistake as OfMember, Settings};
 use redoubt_simkit::seeds::Seeds;
 
-use super::Sets;
+use super::biases::{ABSENT_SETS, EVEN, RESTARTS};
+use super::tests::biased_plan;
+use super::{Sets, stories};
 use crate::mistakes::Mistake;
 use crate::sim::faults::Fault;
 use crate::sim::plan::Plan;
@@ -73,6 +76,19 @@ impl World {
         }
     }
 
+    /// Has a replica take over whose set has ended, if its master is gone for good and the other masters are too few to elect it.
+    /// Redis needs that command too.
+    pub(super) fn take_over_without_majority(&mut self, host: usize) {
+        let Some(bus) = self.bus(host).filter(|bus| self.shards.acts.have_ended_set && !bus.has_set()) else {
+            return;
+        };
+        let is_gone = |key| self.host_of(bus.members[key].id).is_none();
+        let gone = bus.members.voters().filter(|(key, _)| is_gone(*key)).count();
+        if bus.members[bus.me].master().is_some_and(is_gone) && 2 * gone >= bus.members.voters().count() {
+            self.order(host, Command::Failover(Takeover::Alone));
+        }
+    }
+
     /// Repairs what an interrupted move has left on a host, as `redis-cli --cluster fix` does: it closes the open slots, and gives
     /// an owner the slot that it has forgotten.
     pub(super) fn close_slots(&mut self, host: usize) {
@@ -105,8 +121,8 @@ struct Outcome {
     endings: u64,
 }
 
-fn run(seed: u64, of_bus: Option<Mistake>, mistake: Option<OfMember>, trace: bool) -> Outcome {
-    let mut plan = Plan { classic: 0, ..Plan::with_sets(seed) };
+fn run(seed: u64, plan: Plan, of_bus: Option<Mistake>, mistake: Option<OfMember>, trace: bool) -> Outcome {
+    let mut plan = Plan { classic: 0, ..plan };
     let sets = plan.sets.expect("the plan has sets");
     plan.sets = Some(Sets {
         settings: Settings::AUTO,
@@ -117,6 +133,10 @@ fn run(seed: u64, of_bus: Option<Mistake>, mistake: Option<OfMember>, trace: boo
         ..sets
     });
     plan.masters = plan.masters.min(4);
+    if of_bus == Some(Mistake::RecoversWithoutMember) {
+        // A recovery waits that long for any node.
+        plan.faults_ms += 2 * PATIENCE_MS;
+    }
     let faults_ms = std::mem::take(&mut plan.faults_ms);
     let (mut world, mut endings) = (World::new(seed, plan, of_bus), 0);
     world.trace = trace;
@@ -139,7 +159,7 @@ fn run(seed: u64, of_bus: Option<Mistake>, mistake: Option<OfMember>, trace: boo
 fn faults_never_end_a_set_or_break_its_promise() {
     let (seeds, mut total) = (Seeds::new("AUTOMATIC", 0..1000, 12), Outcome::default());
     seeds.run(|seed| {
-        let outcome = run(seed, None, None, seeds.is_replay());
+        let outcome = run(seed, Plan::with_sets(seed), None, None, seeds.is_replay());
         total.replies += outcome.replies;
         total.failovers += outcome.failovers;
         total.endings += outcome.endings;
@@ -151,20 +171,77 @@ fn faults_never_end_a_set_or_break_its_promise() {
     assert!(seeds.is_replay() || is_busy, "{total:?}");
 }
 
+fn in_service(seed: u64) -> World {
+    let plan = stories::plan(3, 1);
+    let sets = plan.sets.map(|sets| Sets { settings: Settings::AUTO, durable: 1.0, ..sets });
+    World::in_service(seed, Plan { sets, ..plan })
+}
+
+#[test]
+fn a_takeover_stands_if_a_crash_has_kept_its_end_of_the_set_from_the_file_of_records() {
+    let mut world = in_service(1);
+    let records = world.hosts[3].records.clone();
+    world.net.routes.partition([3]);
+    world.order(3, Command::Failover(Takeover::Alone));
+    world.wait(200);
+    world.kill(3, true);
+    world.hosts[3].records = records;
+    world.start(3);
+    world.become_whole();
+    assert_eq!(world.master_of(0), Some(3));
+}
+
+#[test]
+fn a_target_defends_its_new_slots_after_its_replica_has_ended_the_set_in_vain() {
+    let mut world = in_service(2);
+    let slot = world.first_slot(1);
+    let defends = |world: &World| world.bus(1).unwrap().table.defended.iter().any(|it| it.contains(slot));
+    world.move_key(1, 0, 1);
+    assert!(world.run_until(world.now + 3000, |world| world.is_routed_here(1, slot)));
+    world.net.routes.cut(0, 1);
+    world.net.routes.cut(1, 0);
+    world.shards.acts.reasons.push(Ending::Failover);
+    world.ask(4, |bus, _| bus.end_automatic_set(Ending::Failover));
+    assert!(world.run_until(world.now + 3000, |world| !world.bus(1).unwrap().has_set()));
+    world.wait(500);
+    assert!(defends(&world));
+    world.become_whole();
+    assert!(world.is_routed_here(1, slot));
+}
+
+#[test]
+fn a_replaced_master_that_is_given_a_slot_begins_a_shard_of_its_own() {
+    let mut world = in_service(3);
+    let slot = world.first_slot(2);
+    for change in [SlotChange::Importing(world.id(1)), SlotChange::Stable] {
+        assert!(world.order(0, Command::SetSlot { slot, change }));
+    }
+    world.wait(500);
+    world.net.routes.partition([0]);
+    assert!(world.run_until(world.now + 10_000, |world| world.master_of(3) == Some(3)));
+    for host in [0, 1] {
+        let change = SlotChange::Node { owner: world.id(0), holds_keys: false };
+        assert!(world.order(host, Command::SetSlot { slot, change }));
+    }
+    world.become_whole();
+    assert_ne!(world.bus(0).unwrap().shard(), world.bus(3).unwrap().shard());
+}
+
 #[test]
 #[ignore = "searches many seeds: tests/run --full"]
 fn each_planted_mistake_is_found() {
-    // Each has a part of the text of the rule that it breaks, and the seed to try first.
-    for (of_bus, of_member, rule, first) in [
-        (Some(Mistake::EndsForAbsentReplica), None, "without cause", 0),
-        (Some(Mistake::EndsForAbsentVoters), None, "without cause", 0),
-        (Some(Mistake::RecoversWithoutMember), None, "recovers", 0),
-        (None, Some(OfMember::ForgetsAutomaticSet), "acknowledged write", 0),
-        (None, Some(OfMember::LeavesForAnyMaster), "acknowledged write", 0),
+    // Each has a part of the text of the rule that it breaks, the runs that favour it, and the seed to try first.
+    // `LeavesForAnyMaster` shows only under Sentinels: here the record says whom a replica follows.
+    for (of_bus, of_member, rule, bias, first) in [
+        (Some(Mistake::EndsForAbsentReplica), None, "without cause", EVEN, 0),
+        (Some(Mistake::EndsForAbsentVoters), None, "without cause", EVEN, 3),
+        (Some(Mistake::RecoversWithoutMember), None, "away with its copy", ABSENT_SETS, 26),
+        (None, Some(OfMember::ForgetsAutomaticSet), "acknowledged write", RESTARTS, 86),
     ] {
-        let finds =
-            |seed: &u64| run(*seed, of_bus, of_member, false).broken.is_some_and(|it| it.contains(rule));
-        let found = (first..first + 1000).find(finds);
+        let mut plans = (first..first + 1000).filter_map(|seed| Some((seed, biased_plan(seed, bias)?)));
+        let found = plans.find_map(|(seed, plan)| {
+            Some((seed, run(seed, plan, of_bus, of_member, false).broken.filter(|it| it.contains(rule))?))
+        });
         println!("{of_bus:?} {of_member:?}: {found:?}");
         assert!(found.is_some(), "not noticed: {of_bus:?} {of_member:?}");
     }

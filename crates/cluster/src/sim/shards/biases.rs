@@ -64,6 +64,10 @@ pub(super) const RESTARTS: Option<Bias> =
     bias(|_, sets| sets.durable + sets.with_file == 0.0, World::restart_master);
 pub(super) const LOST_SETS: Option<Bias> =
     bias(|plan, sets| plan.masters > 2 && has_spares(plan, sets), World::kill_set);
+pub(super) const ABSENT_SETS: Option<Bias> = bias(
+    |plan, sets| plan.masters > 2 && plan.replicas > 1 && sets.with_file == 1.0,
+    |world, _| world.take_set_away(),
+);
 pub(super) const SETS_GIVEN_UP: Option<Bias> = bias(
     |plan, sets| plan.masters > 2 && has_spares(plan, sets) && sets.slow_links == 0.0,
     |world, _| world.give_set_up(),
@@ -167,6 +171,14 @@ impl World {
         let members = self.newest_record(host).map(|record| self.members_of(&record)).unwrap_or_default();
         if members.len() > 1 && self.hosts.iter().all(|host| host.machine.is_some()) {
             members.into_iter().for_each(|member| self.kill_for_a_while(member));
+        }
+    }
+
+    /// Kills the members of the first shard's set, which stay away until the faults end.
+    fn take_set_away(&mut self) {
+        let members = self.newest_record(0).map(|record| self.members_of(&record)).unwrap_or_default();
+        if members.len() > 1 && self.hosts.iter().all(|host| host.machine.is_some()) {
+            members.into_iter().for_each(|member| self.kill(member, true));
         }
     }
 

@@ -334,6 +334,7 @@ impl World {
             }
             self.cancel_orphans(host);
             self.close_slots(host);
+            self.take_over_without_majority(host);
             self.pursue_switch(host);
             if resigns {
                 self.ask(host, |bus, now| bus.command(now, Command::Resign(false)));

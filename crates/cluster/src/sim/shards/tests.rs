@@ -68,7 +68,7 @@ const MISTAKES: [(&str, Planted, &str, Option<Bias>, u64); 44] = [
 ];
 
 /// The plan of a seed with a bias, unless it does not fit.
-fn biased_plan(seed: u64, bias: Option<Bias>) -> Option<Plan> {
+pub(super) fn biased_plan(seed: u64, bias: Option<Bias>) -> Option<Plan> {
     let mut plan = Plan::with_sets(seed);
     let (Some(bias), Some(sets)) = (bias, &mut plan.sets) else { return Some(plan) };
     sets.bias = Some((bias, [0.7, 0.9, 1.0][seed as usize % 3]));
