@@ -18,6 +18,8 @@ use super::site::Site;
 /// Each of three equal shards has one of these keys.
 const KEYS: [&str; 3] = ["a", "b", "c"];
 const PAUSE: Duration = Duration::from_millis(20);
+/// The pause of writers that share the machine with those of other groups.
+const LONG_PAUSE: Duration = Duration::from_millis(150);
 /// A connection to a virtual IP that has moved stays silent.
 const TIMEOUT: Duration = Duration::from_millis(500);
 
@@ -93,11 +95,15 @@ impl Writer {
 impl Load {
     /// Starts the writers. `before` has the numbers that earlier ones have written.
     pub fn start(site: &Site, addresses: &[&str], before: [usize; 3]) -> Load {
-        Load::start_with(site, "redoubt-hosts/application", addresses, before)
+        Load::begin(site, "redoubt-hosts/application", addresses, before, PAUSE)
     }
 
-    /// Like [`Load::start`], with the login in this folder of the operator's.
+    /// Like [`Load::start`], for one of several groups, with the login in this folder of the operator's.
     pub fn start_with(site: &Site, folder: &str, addresses: &[&str], before: [usize; 3]) -> Load {
+        Load::begin(site, folder, addresses, before, LONG_PAUSE)
+    }
+
+    fn begin(site: &Site, folder: &str, addresses: &[&str], before: [usize; 3], pause: Duration) -> Load {
         let start = |(key, acknowledged)| {
             let folder = site.machines.last().unwrap().path(&format!("/tmp/{folder}"));
             let addresses = addresses.iter().map(|address| address.parse().unwrap()).collect();
@@ -105,7 +111,7 @@ impl Load {
             let (stop, stopped) = mpsc::channel();
             let write = move || {
                 let mut longest = Duration::ZERO;
-                while stopped.recv_timeout(PAUSE) == Err(RecvTimeoutError::Timeout) {
+                while stopped.recv_timeout(pause) == Err(RecvTimeoutError::Timeout) {
                     // Only a new connection shows that password and certificates still work.
                     writer.connection.take_if(|_| writer.acknowledged.is_multiple_of(25));
                     let began = Instant::now();

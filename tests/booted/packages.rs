@@ -28,6 +28,18 @@ pub fn make_deb(folder: &Path, compression: &str) -> Vec<PathBuf> {
     fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()).collect()
 }
 
+/// Packs the programs of this build as a later release. The packages go to `target/debian/next`.
+pub fn pack_next(scratch: &Scratch) {
+    output_of(
+        Command::new("make").arg("-C").arg(sources()).args(["deb", "VERSION=99", "COMPRESSION=-Znone"]).args(
+            [
+                format!("BUILD={}", programs().display()),
+                format!("PACKAGES={}", scratch.path().join("packages/next").display()),
+            ],
+        ),
+    );
+}
+
 /// Makes the packages of the release whose programs are in this folder beside ours. They go to `target/debian/old`.
 pub fn pack_release(scratch: &Scratch, folder: &str) {
     // A release packs nothing without a lab, so it gets ours. No host installs it.

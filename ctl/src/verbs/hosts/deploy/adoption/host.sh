@@ -25,6 +25,7 @@ servers() {
             [[ $word = /* && -f $word && ! -x $word ]] || continue
             fact server "$unit" "$word"
             show_file "$pid" "$word" 0
+            fact dependents "$(systemctl show --value -p RequiredBy,BoundBy,ConsistsOf,WantedBy "$unit" | grep -oE '\S+\.service' || true)"
             break
         done
     done < <(grep -lsxE '(redis|valkey)-(server|sentinel)|redoubt-(node|sentine)' /proc/[0-9]*/comm | cut -d/ -f3)
@@ -57,7 +58,7 @@ replace_server() {
     keep_former "$name.conf"
     control stop "$old"
     if [[ $unit = redoubt-sentinel ]]; then
-        { grep -iE '^\s*sentinel\s+monitor\s' "$4"; cat "$first"; grep -iE "^\s*sentinel\s+($state)\s" "$4" || true; } >"$work/first.conf"
+        { grep -iE '^\s*sentinel\s+monitor\s' "$4"; cat "$first"; grep -iE "^\s*(sentinel\s+($state)|#= insync)\s" "$4" || true; } >"$work/first.conf"
     elif [[ ${5-} && ! -s $6 ]]; then
         dd if="$5" iflag=nofollow status=none >"$work/nodes" || come_back "$old" "Cannot read $5."
         ! grep -q 'myself,master.* connected [0-9[]' "$work/nodes" || come_back "$old" "$old has become a master meanwhile."

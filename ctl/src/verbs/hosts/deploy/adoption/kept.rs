@@ -6,7 +6,8 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use redoubt_admin::deployment::{Member, Node};
+use redoubt_admin::deployment::logins::takes;
+use redoubt_admin::deployment::{Member, Node, field};
 use redoubt_admin::terminal::joined;
 use redoubt_engine::config::{self, Standing};
 use redoubt_wire::acl::PasswordHash;
@@ -15,7 +16,7 @@ use super::running::Server;
 use crate::folder::key::Key;
 use crate::folder::settings::{Line, Settings};
 use crate::folder::texts::ADOPTED_ADMINISTRATOR;
-use crate::folder::{includes, virtual_ip};
+use crate::folder::{files, includes, virtual_ip};
 
 /// The directives that the units and the folder decide. A `*` stands for any end.
 const DECIDED: &str = "aclfile appenddirname appendfilename appendfsync appendonly bind bind-source-addr \
@@ -24,10 +25,10 @@ const DECIDED: &str = "aclfile appenddirname appendfilename appendfsync appendon
     replicaof requirepass runtime-dir save set-proc-title supervised syslog-* target-sync-replicas tls-* unixsocket* user \
     no-appendfsync-on-rewrite";
 /// The options of a master that its successor's file takes over.
-const OF_A_MASTER: [&str; 3] = ["failover-timeout", "parallel-syncs", "master-reboot-down-after-period"];
+const OF_A_MASTER: [&str; 4] =
+    ["failover-timeout", "parallel-syncs", "master-reboot-down-after-period", "rename-command"];
 /// The options of a Sentinel that clients or operators would miss.
-const MISSED: [&str; 5] =
-    ["notification-script", "client-reconfig-script", "announce-ip", "announce-port", "rename-command"];
+const MISSED: [&str; 4] = ["notification-script", "client-reconfig-script", "announce-ip", "announce-port"];
 const ALL_RIGHTS: [&str; 4] = ["on", "~*", "&*", "+@all"];
 
 /// The things that an adoption does not keep, each as a sentence.
@@ -73,7 +74,8 @@ pub fn node(file: &mut Settings, node: &Node, server: &Server, addresses: &[IpAd
     if !without_effect.is_empty() {
         losses.insert(format!("Redoubt does without these settings: {}.", joined(without_effect, ", ")));
     }
-    file.copy(&"rename-command".into(), &server.file);
+    admit_other_hosts(file, &node.member);
+    rename_commands(file, server, losses);
     if !node.setting("unixsocket").is_empty() {
         losses.insert(format!(
             "The socket {} goes away. Move its clients to TCP first.",
@@ -98,11 +100,31 @@ pub fn master(file: &mut Settings, name: &str, server: &Server, quorum: u64, los
     }
 }
 
-/// Takes over where a Sentinel listens.
-pub fn sentinel(file: &mut Settings, server: &Server, address: IpAddr) {
+/// Takes over the settings of a Sentinel that concern no master.
+pub fn sentinel(file: &mut Settings, member: &Member, server: &Server, address: IpAddr) {
     let bind = server.file.get("bind").pop().map(|line| line.words.join(" "));
     listen(file, &bind.unwrap_or_default(), &[address]);
     file.put("protected-mode", &[server.file.value("protected-mode").unwrap_or("no".into())]);
+    admit_other_hosts(file, member);
+    file.copy(&"rename-command".into(), &server.file);
+}
+
+/// Redis 6.2 ignores `protected-mode` where `bind` is set. Its successor would shut out all clients without a password.
+fn admit_other_hosts(file: &mut Settings, member: &Member) {
+    if member.users.as_ref().is_some_and(|users| takes(field(users, "default"), "")) {
+        file.put("protected-mode", &["no"]);
+    }
+}
+
+fn rename_commands(file: &mut Settings, server: &Server, losses: &mut Losses) {
+    file.copy(&"rename-command".into(), &server.file);
+    let mut renamed = server.file.get("rename-command").into_iter().filter_map(|line| line.words.first());
+    if renamed.any(|name| name.eq_ignore_ascii_case("FLUSHALL")) {
+        losses.insert(format!(
+            "`redoubtctl restore` needs FLUSHALL to replace all keys. For that, take its `rename-command` out of {}, and deploy.",
+            files::node(server.port())
+        ));
+    }
 }
 
 /// Makes a member listen wherever the old server did, and at these addresses.
@@ -142,7 +164,7 @@ pub fn users_of(member: &Member, known: &[String]) -> Settings {
 }
 
 /// Gives a file the `old` users, and moves the administrator's password from `requirepass` to a user of its own.
-pub fn users(file: &mut Settings, old: &Settings) {
+pub fn users(file: &mut Settings, old: &Settings, losses: &mut Losses) {
     let password = file.value("requirepass").map(|it| format!(">{it}"));
     file.replace(&"requirepass".into(), []);
     file.begin_paragraph("The user for redoubtctl, and those of the former server.");
@@ -151,6 +173,11 @@ pub fn users(file: &mut Settings, old: &Settings) {
     for (key, line) in old.iter() {
         let mut rules = line.words[1..].to_vec();
         let has = |word: &str| line.words[1..].iter().any(|rule| rule == word);
+        if file.has(key) && key.subject != "application" {
+            losses.insert(format!(
+                "The members use the name of your {key}. It gets their rights too, and `password renew` ends its present password."
+            ));
+        }
         // A user of ours with the same name adds its password and its rights.
         for rule in file.get(key).pop().map(|own| own.words[1..].to_vec()).unwrap_or_default() {
             let is_added = match rule.chars().next() {

@@ -1,19 +1,21 @@
 //! `adopt`: writes the folder for servers that run today, Redis's, Valkey's or our own with files by hand. It changes nothing.
 //!
 //! `running` finds the groups, `kept` writes their settings into the files of `init`, and `keepalived` finds their addresses.
-//! The `record` tells `deploy` which servers to replace, and `takeover` does that.
+//! The `record` tells `deploy` which servers to replace, `takeover` does that, and `way_back` says how to undo it.
 
 mod keepalived;
 mod kept;
 mod record;
 mod running;
 pub mod takeover;
+mod way_back;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use redoubt_admin::deployment::{Member, Mode, field};
 use redoubt_admin::link::Login;
+use redoubt_admin::link::info::release;
 use redoubt_admin::terminal::{joined, printable};
 use redoubt_admin::{Result, error, printable_error};
 use redoubt_engine::commands::COMMANDS;
@@ -107,7 +109,7 @@ pub fn run(ctl: &mut Ctl, args: &Arguments) -> Result {
     folder.shared.insert(files::ADOPTION.into(), files::stored(&adoption.record)?);
     ctl.out.say("*** Nothing is encrypted, and the users keep their passwords and rights, since the clients stay as they are.");
     if !adoption.losses.is_empty() {
-        ctl.out.say("*** This is not kept:");
+        ctl.out.say("*** This is not kept, or needs your attention:");
         adoption.losses.iter().for_each(|loss| ctl.out.say(printable(&format!("  - {loss}"))));
     }
     ctl.out.record("groups", folder.group_names());
@@ -229,7 +231,10 @@ fn blueprint(
     }
     hosts.sort_by_key(Host::is_witness);
     let master = deployment.master_of(0);
-    let is_cache = cache::is_cache(|name| master.config.as_ref()?.get(name).cloned());
+    // Some sites keep the data only on the replicas' disks.
+    let is_cache =
+        deployment.nodes.iter().all(|node| cache::is_cache(|name| node.config.as_ref()?.get(name).cloned()));
+    let may_get_limit = is_cache || master.setting("maxmemory-policy") == "noeviction";
     let used = deployment.node_members().filter_map(|member| member.info.used_memory).max().unwrap_or(0);
     let sentinel = deployment.best_sentinel();
     let old_secret = all.iter().find_map(|host| host.sentinel()?.file.value("sentinel trust-secret"));
@@ -240,10 +245,11 @@ fn blueprint(
         down_after_ms: sentinel
             .map_or(master.number("cluster-node-timeout"), |it| it.number("down-after-milliseconds")),
         http_port: None,
-        // A new limit has to leave the data room to double.
-        maxmemory: [master.number("maxmemory"), if used < spare_bytes / 2 { spare_bytes } else { 0 }]
-            .into_iter()
-            .find(|it| *it > 0),
+        maxmemory: match master.number("maxmemory") {
+            // A new limit has to leave the data room to double, and must not evict keys that were safe so far.
+            0 => (may_get_limit && used < spare_bytes / 2).then_some(spare_bytes),
+            limit => Some(limit),
+        },
         is_cache,
         zones: BTreeMap::new(),
         needs_two_zones: false,
@@ -289,7 +295,10 @@ impl<'a> Adoption<'a> {
                 }
             }
             let old = adoption.record.hosts.entry(host.host.name.clone()).or_default();
-            old.stops_keepalived = stops_keepalived && host.keepalived.is_some();
+            if let Some(text) = host.keepalived.as_ref().filter(|_| stops_keepalived) {
+                old.stops_keepalived = true;
+                keepalived::note_scripts(text, &mut adoption.losses);
+            }
         }
         adoption
     }
@@ -305,6 +314,9 @@ impl<'a> Adoption<'a> {
         let (blueprint, deployment, mut old) =
             (folder.blueprint.clone(), &group.deployment, OldLines::default());
         blueprint.check()?;
+        for finding in deployment.findings().iter().filter(|it| it.name == "settings-differ") {
+            self.losses.insert(format!("{} Each node keeps its value, and the master moves.", finding.text));
+        }
         for host in &blueprint.hosts {
             let running =
                 self.hosts.iter().find(|it| it.host.name == host.name).expect("each host was asked");
@@ -317,7 +329,7 @@ impl<'a> Adoption<'a> {
                 );
                 files::edit(own, &files::node(node.member.address.port), |file| {
                     kept::node(file, node, server, &addresses, &mut self.losses);
-                    kept::users(file, &kept::users_of(&node.member, &self.known));
+                    kept::users(file, &kept::users_of(&node.member, &self.known), &mut self.losses);
                     if let limit @ 1.. = node.number("maxmemory") {
                         file.put("maxmemory", &[memory_text(limit)]);
                     }
@@ -332,8 +344,13 @@ impl<'a> Adoption<'a> {
                     {
                         lines.put(name, &[node.setting(name)]);
                     }
-                    let size = deployment.master_of(node.shard).number("target-sync-replicas");
-                    old.node = format!("{lines}target-sync-replicas {size}\n");
+                    // Members of ours keep the set that they have, also an automatic one.
+                    let size = deployment.master_of(node.shard).setting("target-sync-replicas");
+                    lines.put("target-sync-replicas", &[if size.is_empty() { "0" } else { size }]);
+                    if deployment.node_members().any(needs_older_snapshots) {
+                        lines.put("rdb-version", &["9"]);
+                    }
+                    old.node = lines.to_string();
                 }
             }
             if let Some(sentinel) =
@@ -366,7 +383,7 @@ impl<'a> Adoption<'a> {
     }
 
     /// Writes what the Sentinels have for all groups.
-    fn write_sentinels(&self, folder: &mut Folder, groups: &[RunningGroup]) {
+    fn write_sentinels(&mut self, folder: &mut Folder, groups: &[RunningGroup]) {
         for running in self.hosts {
             let mut members = groups.iter().flat_map(|group| group.deployment.sentinel_members());
             let Some((member, server)) = members.find_map(|it| Some((it, running.server_of(it)?))) else {
@@ -374,11 +391,16 @@ impl<'a> Adoption<'a> {
             };
             let Some(own) = folder.hosts.get_mut(&running.host.name) else { continue };
             files::edit(own, SENTINEL, |file| {
-                kept::sentinel(file, server, running.host.address);
-                kept::users(file, &kept::users_of(member, &self.known));
+                kept::sentinel(file, member, server, running.host.address);
+                kept::users(file, &kept::users_of(member, &self.known), &mut self.losses);
             });
         }
     }
+}
+
+/// Whether this is Redis 6.2, which cannot load a snapshot in a node's usual format.
+fn needs_older_snapshots(member: &Member) -> bool {
+    !member.is_redoubt() && release(&member.info.redis_version).is_some_and(|it| it < (7, 0))
 }
 
 fn login_lines(prefix: &str, Login { user, password }: &Login) -> String {
@@ -408,7 +430,7 @@ fn describe(ctl: &Ctl, blueprint: &Blueprint, group: &RunningGroup) {
     }
     match (group.deployment.master_of(0).number("maxmemory"), blueprint.maxmemory) {
         (0, Some(limit)) => text += &format!(" It had no `maxmemory`, and gets {}.", memory_text(limit)),
-        (0, None) => text += " Its memory stays unlimited, since the hosts have too little to spare.",
+        (0, None) => text += " Its memory stays unlimited, since a limit might evict keys or refuse writes.",
         _ => {}
     }
     ctl.out.say(printable(&text));

@@ -15,10 +15,11 @@ use crate::folder::settings::Settings;
 use crate::folder::{Folder, Result};
 
 /// The settings that keep their old values until all members are Redoubt's.
-const LATER: [&str; 16] = [
+const LATER: [&str; 17] = [
     "masteruser",
     "masterauth",
     "target-sync-replicas",
+    "rdb-version",
     "cluster-down-on-silent-host",
     "sentinel auth-user",
     "sentinel auth-pass",

@@ -6,11 +6,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use redoubt_admin::access::Access;
-use redoubt_admin::deployment::{Deployment, Member};
+use redoubt_admin::deployment::findings::Aim;
+use redoubt_admin::deployment::{Deployment, Member, Mode};
 use redoubt_admin::groups::FIRST_CLUSTER;
 use redoubt_admin::link::{Address, Login};
 use redoubt_admin::terminal::joined;
 use redoubt_admin::{Result, printable_error};
+use redoubt_wire::resp::value::Value;
 
 use crate::ctl::Ctl;
 use crate::folder::blueprint::Host;
@@ -33,6 +35,8 @@ pub struct Server {
     pub path: String,
     /// Its file, followed by those that this includes.
     pub file: Settings,
+    /// The services that systemd stops with it, or for which it starts it.
+    pub dependents: Vec<String>,
 }
 
 pub struct RunningGroup {
@@ -77,17 +81,19 @@ impl Server {
 impl RunningHost {
     pub fn ask(ssh: &Ssh, host: &Host) -> Result<RunningHost> {
         let (facts, said) = (Facts::of(ssh, &host.name, &[])?, ssh.run(&host.name, &["servers"], &[])?);
-        let (mut found, mut keepalived) = (Vec::<(&str, &str, String)>::new(), None);
+        let (mut found, mut keepalived) = (Vec::<(&str, &str, String, &str)>::new(), None);
         for [kind, value, more] in facts::split(&said) {
             match (kind, found.last_mut()) {
-                ("server", _) => found.push((value, more, String::new())),
-                ("text", Some((_, _, text))) => text.extend([value, "\n"]),
+                ("server", _) => found.push((value, more, String::new(), "")),
+                ("text", Some((_, _, text, _))) => text.extend([value, "\n"]),
+                ("dependents", Some((.., units))) => *units = value,
                 ("keepalived", _) => keepalived = Some(value.into()),
                 ("end", _) => {
-                    let server = |(unit, path, text): (&str, &str, String)| Server {
+                    let server = |(unit, path, text, dependents): (&str, &str, String, &str)| Server {
                         unit: unit.into(),
                         path: path.into(),
                         file: Settings::parse(SENTINEL, &text),
+                        dependents: dependents.split_whitespace().map(String::from).collect(),
                     };
                     let servers = found.into_iter().map(server).collect();
                     return Ok(RunningHost { host: host.clone(), facts, servers, keepalived });
@@ -138,22 +144,27 @@ pub fn groups(ctl: &mut Ctl, hosts: &[RunningHost]) -> Result<Vec<RunningGroup>>
     let (mut groups, mut masters) = (Vec::<RunningGroup>::new(), BTreeMap::new());
     for (host, sentinel) in servers().filter(|(_, server)| server.is_sentinel()) {
         for (key, line) in sentinel.file.iter().filter(|(key, _)| key.is_monitor()) {
-            let port = line.words.iter().nth_back(1).and_then(|port| port.parse::<u16>().ok());
-            masters.entry(key.subject.clone()).or_insert((port, host, sentinel));
+            let [.., place, port, _quorum] = &line.words[..] else { continue };
+            masters.entry(key.subject.clone()).or_insert((port.parse::<u16>().ok(), place, host, sentinel));
         }
     }
     let mut masters = Vec::from_iter(masters);
     masters.sort_by_key(|(_, (port, ..))| *port);
-    for (name, (port, host, sentinel)) in masters {
+    for (name, (port, place, host, sentinel)) in masters {
         let sentinel_login = administrator(ctl, &host.address_of(sentinel), sentinel.logins())?;
-        let (node_host, node) = servers().find(|(_, it)| Some(it.port()) == port).ok_or_else(|| {
+        // A host with only a Sentinel may also run the server that came with its package, on the same port.
+        let on_port = servers().filter(|(_, it)| Some(it.port()) == port);
+        let nearest = on_port.min_by_key(|(it, _)| place.parse() != Ok(it.host.address));
+        let (node_host, node) = nearest.ok_or_else(|| {
             printable_error!(
                 "None of these hosts runs a node of {name} as a service with a file. Name all of its hosts."
             )
         })?;
         let watcher = sentinel.login(Key::sentinel("auth-user", &name), Key::sentinel("auth-pass", &name));
-        let login = administrator(ctl, &node_host.address_of(node), [node.logins(), vec![watcher]].concat())?;
+        let login =
+            administrator(ctl, &node_host.address_of(node), [node.logins(), vec![watcher.clone()]].concat())?;
         let deployment = survey(ctl, host.address_of(sentinel), Some(&name), &login, &sentinel_login)?;
+        watcher.user.map_or(Ok(()), |user| demand_right_to_pause(ctl, &deployment, &user))?;
         groups.push(RunningGroup { name, deployment, login, sentinel_login });
     }
     for (host, node) in servers().filter(|(_, server)| server.file.is_on("cluster-enabled")) {
@@ -205,7 +216,22 @@ fn survey(
         sentinel_login,
         ..Access::default()
     })?;
-    ctl.survey()
+    ctl.with_logins(ctl.survey()?)
+}
+
+/// Redis's Sentinels never pause a master, so a user that was made for them lacks that right. Ours need it for a switchover.
+fn demand_right_to_pause(ctl: &Ctl, deployment: &Deployment, user: &str) -> Result {
+    for node in deployment.node_members().filter(|it| it.answers()) {
+        let words = ["ACL", "DRYRUN", user, "CLIENT", "PAUSE", "1", "WRITE"].map(str::as_bytes);
+        if let Value::Bulk(_) = ctl.connect(&node.address)?.try_words(&words)? {
+            return Err(printable_error!(
+                "The Sentinels' user may not pause {node}, which a switchover without a loss needs. Send each node of {} \
+                 `ACL SETUSER {user} +client|pause +client|unpause`.",
+                deployment.name
+            ));
+        }
+    }
+    Ok(())
 }
 
 impl RunningGroup {
@@ -218,8 +244,14 @@ impl RunningGroup {
     /// Refuses a group that could not be replaced one member at a time.
     fn check(&self, hosts: &[RunningHost]) -> Result {
         let (name, deployment) = (&self.name, &self.deployment);
-        if let Some(finding) = deployment.troubles().next() {
-            return Err(printable_error!("The group {name} has to be whole first. {finding}"));
+        // Each master hands over, and all nodes of a group get the same users.
+        let flaw = deployment.login_trouble().or_else(|| deployment.finding(&["users-differ"]));
+        if let Some(mut finding) = deployment.trouble().or(flaw) {
+            let address = Some(deployment.master_of(0).member.to_string());
+            finding.fix.aim(&Aim { address, options: Vec::new() });
+            return Err(printable_error!(
+                "The group {name} has to be ready for a switchover first. {finding}"
+            ));
         }
         let strangers =
             deployment.members().filter(|member| hosts.iter().all(|host| host.server_of(member).is_none()));
@@ -230,11 +262,31 @@ impl RunningGroup {
                 joined(strangers, ", ")
             ));
         }
+        for host in hosts {
+            let own = Vec::from_iter(deployment.members().filter_map(|member| host.server_of(member)));
+            if let Some((server, unit)) = own.iter().find_map(|it| Some((it, it.dependents.first()?))) {
+                return Err(printable_error!(
+                    "{unit} on {} depends on {}, so systemd would stop it with that server, or start that server again. Take \
+                     that dependency out of its unit first.",
+                    host.host,
+                    server.unit
+                ));
+            }
+            let port = deployment.best_sentinel().map(|it| it.member.address.port);
+            let is_apart = |it: &Server| Some(it.port()) != port || !own.iter().any(|own| own.is_sentinel());
+            if deployment.mode == Mode::Sentinel && host.sentinel().is_some_and(is_apart) {
+                return Err(printable_error!(
+                    "The Sentinel on {} does not watch {name}, or has another port than the others. All groups have to share \
+                     all Sentinels. See docs/migrating.md for other layouts.",
+                    host.host
+                ));
+            }
+        }
         if let Some(node) =
             deployment.nodes.iter().find(|node| node.config.is_none() || node.member.users.is_none())
         {
             return Err(printable_error!(
-                "{} refuses CONFIG GET or ACL LIST, so its settings are not known.",
+                "{} refuses CONFIG GET or ACL LIST, so its settings are not known. Allow both, and take out any `rename-command` of them.",
                 node.member
             ));
         }

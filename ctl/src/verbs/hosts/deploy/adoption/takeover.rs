@@ -7,12 +7,15 @@
 //! A member is done when its unit runs on its interim file. So a run that is repeated goes on where the last one has stopped.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use redoubt_admin::deployment::{Deployment, Member, lease};
-use redoubt_admin::terminal::{joined, printable, shell_word};
+use redoubt_admin::link::Address;
+use redoubt_admin::terminal::{joined, printable};
 use redoubt_admin::{Error, Result, error, printable_error};
 
 use super::record::{OldServer, Record, Stage};
+use super::way_back;
 use crate::ctl::Ctl;
 use crate::folder::blueprint::Host;
 use crate::folder::files::{self, AGENT, CTL, Files, SENTINEL};
@@ -22,7 +25,7 @@ use crate::table::size;
 use crate::verbs::hosts::deploy::calls::{Calls, with_rights};
 use crate::verbs::hosts::deploy::facts::Facts;
 use crate::verbs::hosts::deploy::packages::Packages;
-use crate::verbs::hosts::deploy::plan::{AGENT_UNIT, Machine, SENTINEL_UNIT, Site, Unit};
+use crate::verbs::hosts::deploy::plan::{AGENT_UNIT, Machine, Site, Unit};
 use crate::verbs::hosts::deploy::ssh::{Ssh, for_each};
 use crate::verbs::hosts::deploy::{
     Arguments, GO_ON, Run, enter_as_deployed, from_all_hosts, needs, refuse, volumes,
@@ -33,6 +36,8 @@ use crate::verbs::monitoring::can_stop;
 
 /// The file in the folder that keeps the way back.
 const WAY_BACK: &str = "way-back.txt";
+/// The time in which keepalived has to notice a switchover.
+const TIME_FOR_KEEPALIVED: Duration = Duration::from_secs(30);
 
 struct Takeover<'a> {
     ssh: &'a Ssh,
@@ -61,7 +66,7 @@ pub fn run(ctl: &mut Ctl, ssh: &mut Ssh, folder: &Folder, args: &Arguments) -> R
         return Ok(false);
     }
     ctl.begin_steps();
-    let way_back = takeover.way_back();
+    let way_back = way_back::text(&takeover.record, &takeover.sites);
     folder::write(&folder.path, &[(WAY_BACK.into(), way_back.clone())].into())?;
     ctl.out.say(format_args!("{way_back}\nThis text is in {}.", folder.path.join(WAY_BACK).display()));
     takeover.carry_out(ctl).map_err(|why| error!("{}\n{GO_ON}", ssh.hide(&why.to_string())))?;
@@ -287,10 +292,13 @@ impl Takeover<'_> {
             run.act(machine, &["end_trial"])?;
         }
         let (mut calls, whole) = (Calls::default(), run.site.folder.whole());
-        let is_interim = |name: &&String| files::is_server(name) || name.ends_with(CTL);
+        let is_interim = |name: &str| files::is_server(name) || name.ends_with(CTL);
         let own: &Files = &whole[&machine.host.name];
-        for name in own.keys().filter(is_interim) {
-            calls.add_with_file("keep_for_way_back", &own[name], &with_rights(name));
+        // These files admit the old logins and the new ones, so the hosts can return to them one at a time.
+        for (name, text) in
+            self.with_new_users[&machine.host.name].iter().filter(|(name, _)| is_interim(name))
+        {
+            calls.add_with_file("keep_for_way_back", text, &with_rights(name));
         }
         for (name, text) in own.iter().filter(|(name, _)| !files::is_server(name) && *name != AGENT) {
             if !machine.facts.files.contains_key(files::REVISION) {
@@ -314,12 +322,35 @@ impl Takeover<'_> {
             let (machine, unit) = due.remove(0);
             if let Some(master) = now.serving().find(|node| is_at(&node.member, machine, &unit)) {
                 let successor = handover::successor(&now, master, &[], &[])?;
-                handover::hand_over(ctl, &successor.member.address, Choice::Free)?;
+                let new = handover::hand_over(ctl, &successor.member.address, Choice::Free)?;
+                if let Err(why) = self.until_address_follows(run, &new) {
+                    handover::hand_over(ctl, &master.member.address, Choice::Named)?;
+                    return Err(why);
+                }
             }
             now = until_dispensable(ctl, machine, &unit)?;
             self.replace(run, machine, &unit, Some(&now))?;
         }
         Ok(())
+    }
+
+    /// Waits until keepalived has moved the group's address to a new master. Its check may know only the old servers.
+    fn until_address_follows(&self, run: &Run<'_>, master: &Address) -> Result {
+        let machine = run.site.machines.iter().find(|it| master.host.parse() == Ok(it.host.address));
+        let machine = machine.filter(|it| self.stops_keepalived(it));
+        let (Some(Machine { host, .. }), Some(ip)) = (machine, run.site.folder.blueprint.virtual_ip()) else {
+            return Ok(());
+        };
+        let waited = run.ctl.wait_at_most(TIME_FOR_KEEPALIVED, || {
+            let has_it = Facts::of(self.ssh, &host.name, &[])?.addresses.contains(&ip.address);
+            Ok((!has_it).then(|| printable(&format!("keepalived has not moved {} to {host}.", ip.address))))
+        });
+        waited.map_err(|why| {
+            why.advise(
+                "So the former master serves again. keepalived's check has to ask the node's port for its role, and must not \
+                 look for a process, a unit or a socket of the old server.",
+            )
+        })
     }
 
     /// Replaces one server, and waits until its group is whole again. `now` is a survey in which a node is no master.
@@ -359,63 +390,6 @@ impl Takeover<'_> {
             (!is_back(now)).then(|| format!("{} has not joined on {}.", unit.name, machine.host))
         };
         until_whole(run.ctl, &[], obstacle).map(drop)
-    }
-
-    /// The commands that bring the old servers back, with the data as they are then.
-    fn way_back(&self) -> String {
-        let (mut nodes, mut sentinels, mut agents) = (String::new(), String::new(), String::new());
-        for (_, machine) in self.machines() {
-            let Some(old) = self.record.hosts.get(&machine.host.name) else { continue };
-            let (mut of_nodes, host) = (Vec::new(), &machine.host);
-            for (site, unit) in self.sites.iter().flat_map(|site| {
-                site.members(|it, _| it.host.address == host.address)
-                    .into_iter()
-                    .map(move |(_, unit)| (site, unit))
-            }) {
-                let Some(server) =
-                    unit.port.and_then(|port| old.servers.get(&port)).filter(|it| it.unit != unit.name)
-                else {
-                    continue;
-                };
-                let swap = format!(
-                    "systemctl disable --now {}; systemctl enable --now {}",
-                    unit.name,
-                    shell_word(&server.unit)
-                );
-                if unit.name != SENTINEL_UNIT {
-                    of_nodes.push(swap);
-                } else if std::ptr::eq(site, &self.sites[0]) {
-                    sentinels += &format!("   on {host}: {swap}\n");
-                }
-            }
-            if !of_nodes.is_empty() {
-                nodes += &format!(
-                    "   on {host}: redoubtctl drain {} --yes && {{ {}; }}\n",
-                    host.address,
-                    of_nodes.join("; ")
-                );
-            }
-            if old.stops_keepalived {
-                agents += &format!(
-                    "   on {host}: systemctl disable --now {AGENT_UNIT}.socket {AGENT_UNIT}; redoubt-vip-hook uninstall; \
-                     : >/etc/redoubt/{AGENT}; systemctl enable --now keepalived\n"
-                );
-            }
-        }
-        let logins = "   on each host: cp -a /etc/redoubt/.adoption/* /etc/redoubt/ && systemctl reload 'redoubt-node@*' 'redoubt-sentinel*'\n";
-        let steps = [
-            ("Return to the old logins, and turn the in-sync sets off", logins.to_owned()),
-            ("Give the addresses back, on all hosts at once", agents),
-            ("Bring the old nodes back, one host at a time. They copy the present data", nodes),
-            ("Bring the old Sentinels back, one host at a time", sentinels),
-        ];
-        let mut text = "The way back, as root. After each line, wait until `redoubtctl status` there shows all members up and following.\n\
-             Files that you had in /etc/redoubt are kept in /etc/redoubt/.adoption/.before.\n"
-            .to_owned();
-        for (at, (title, lines)) in steps.iter().filter(|(_, lines)| !lines.is_empty()).enumerate() {
-            text += &format!("{}. {title}:\n{lines}", at + 1);
-        }
-        text
     }
 }
 
