@@ -96,6 +96,20 @@ booted!(
     }
 );
 
+booted!(
+    #[ignore = "takes minutes"]
+    with_booted_systemd_and_with_dpkg_and_with_sshd_and_with_debians_redis_and_with_keepalived_an_automatic_set_lasts,
+    async || {
+        let mut site = hosts_with_redis(3, "group /usr/local/src/programs/redoubt-node").await;
+        site.terminals[0].repeat("grep 'Writes are protected' /var/log/redis/queues.log").await;
+        let [queues] = adopt(&mut site, [("queues", QUEUES)]).await;
+        end("queues", queues);
+        for host in &mut site.terminals[..3] {
+            host.run("if journalctl | cat - /var/log/redis/*.log | grep 'no longer protected'; then exit 1; fi").await;
+        }
+    }
+);
+
 async fn hosts_with_redis(hosts: usize, layout: &str) -> Site {
     let mut site = Site::after_make_deb(hosts).await;
     for (at, host) in site.terminals[..3].iter_mut().enumerate() {

@@ -10,8 +10,8 @@ show_file() {
     fact text "$text"
     (($3 < 8)) || return 0
     while IFS= read -r pattern; do
-        while IFS= read -r file; do show_file "$1" "$file" $(($3 + 1)); done < <(compgen -G "$pattern")
-    done < <(sed -nE 's/^\s*include\s+"?([^"]*[^"[:space:]]).*/\1/Ip' <<<"$text")
+        while IFS= read -r file; do show_file "$1" "$file" $(($3 + 1)); done < <(cd "/proc/$1/cwd" && compgen -G "$pattern")
+    done < <(tr \' '"' <<<"$text" | sed -nE 's/^\s*(include|aclfile)\s+"?([^"]*[^"[:space:]]).*/\2/Ip')
 }
 
 # Describes each server and Sentinel that runs, and keepalived. The kernel keeps 15 characters of a program's name.
