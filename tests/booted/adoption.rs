@@ -209,7 +209,7 @@ async fn go_back(site: &mut Site) {
         let host = &mut site.terminals[host.parse::<usize>().unwrap() - 1];
         host.run(&format!("{commands} || exit 1")).await;
         if !is_at_once {
-            host.repeat("redoubtctl status").await;
+            host.repeat("redoubtctl status >status && ! grep Degraded status").await;
         }
     }
     for host in &mut site.terminals[..3] {

@@ -300,6 +300,11 @@ impl Takeover<'_> {
         {
             calls.add_with_file("keep_for_way_back", text, &with_rights(name));
         }
+        for (name, text) in own.iter().filter(|(name, _)| files::is_server(name)) {
+            let path = format!("{}/{name}", way_back::OLD_USERS);
+            let [_, mode, owner] = with_rights(name);
+            calls.add_with_file("keep_for_way_back", text, &[&path, mode, owner]);
+        }
         for (name, text) in own.iter().filter(|(name, _)| !files::is_server(name) && *name != AGENT) {
             if !machine.facts.files.contains_key(files::REVISION) {
                 calls.add("keep_former", &[name]);

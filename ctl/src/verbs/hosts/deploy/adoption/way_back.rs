@@ -14,20 +14,22 @@ use crate::verbs::hosts::deploy::plan::{AGENT_UNIT, SENTINEL_UNIT, Site};
 
 const OPENING: &str = "The way back, as root. After each line, wait until `redoubtctl status` there shows all members up and following.\n\
     Files that you had in /etc/redoubt are kept in /etc/redoubt/.adoption/.before.\n";
-const OLD_LOGINS: &str =
-    "cp -a /etc/redoubt/.adoption/* /etc/redoubt/ && systemctl reload 'redoubt-node@*' 'redoubt-sentinel*'";
+/// A host keeps the files with the old logins here, and those that also have only the old users in [`OLD_USERS`] within.
+const KEPT: &str = "/etc/redoubt/.adoption";
+pub const OLD_USERS: &str = ".old-users";
 
 /// The commands of one step, by the hosts' addresses.
 type Commands = BTreeMap<String, Vec<String>>;
 
 pub fn text(record: &Record, sites: &[Site]) -> String {
-    let [mut logins, mut agents, mut nodes, mut sentinels] = [const { Commands::new() }; 4];
+    let [mut logins, mut agents, mut users, mut nodes, mut sentinels] = [const { Commands::new() }; 5];
     for site in sites {
         for (machine, unit) in site.members(|_, _| true) {
             let Some(old) = record.hosts.get(&machine.host.name) else { continue };
             let Some(server) = unit.port.and_then(|port| old.servers.get(&port)) else { continue };
             let host = machine.host.address.to_string();
-            logins.insert(host.clone(), vec![OLD_LOGINS.into()]);
+            logins.insert(host.clone(), load_files(KEPT));
+            users.insert(host.clone(), load_files(&format!("{KEPT}/{OLD_USERS}")));
             if old.stops_keepalived {
                 let commands = vec![
                     format!("systemctl disable --now {AGENT_UNIT}.socket {AGENT_UNIT}"),
@@ -58,6 +60,7 @@ pub fn text(record: &Record, sites: &[Site]) -> String {
     let steps = [
         ("Return to the old logins, and turn the in-sync sets off", logins),
         ("Give the addresses back, on all hosts at once", agents),
+        ("Take the new users away, since no master hands over to a node that lacks one", users),
         ("Bring the old nodes back, one host at a time. They copy the present data", nodes),
         ("Bring the old Sentinels back, one host at a time", sentinels),
     ];
@@ -69,4 +72,9 @@ pub fn text(record: &Record, sites: &[Site]) -> String {
         }
     }
     text
+}
+
+fn load_files(folder: &str) -> Vec<String> {
+    let reload = "systemctl reload 'redoubt-node@*' 'redoubt-sentinel*'";
+    vec![format!("cp -a {folder}/* /etc/redoubt/"), reload.into()]
 }
