@@ -10,8 +10,8 @@ show_file() {
     fact text "$text"
     (($3 < 8)) || return 0
     while IFS= read -r pattern; do
-        while IFS= read -r file; do show_file "$1" "$file" $(($3 + 1)); done < <(compgen -G "$pattern")
-    done < <(sed -nE 's/^\s*include\s+"?([^"]*[^"[:space:]]).*/\1/Ip' <<<"$text")
+        while IFS= read -r file; do show_file "$1" "$file" $(($3 + 1)); done < <(cd "/proc/$1/cwd" && compgen -G "$pattern")
+    done < <(tr \' '"' <<<"$text" | sed -nE 's/^\s*(include|aclfile)\s+"?([^"]*[^"[:space:]]).*/\2/Ip')
 }
 
 # Describes each server and Sentinel that runs, and keepalived. The kernel keeps 15 characters of a program's name.
@@ -25,6 +25,7 @@ servers() {
             [[ $word = /* && -f $word && ! -x $word ]] || continue
             fact server "$unit" "$word"
             show_file "$pid" "$word" 0
+            fact dependents "$(systemctl show --value -p RequiredBy,BoundBy,ConsistsOf,WantedBy "$unit" | grep -oE '\S+\.service' || true)"
             break
         done
     done < <(grep -lsxE '(redis|valkey)-(server|sentinel)|redoubt-(node|sentine)' /proc/[0-9]*/comm | cut -d/ -f3)
@@ -57,7 +58,7 @@ replace_server() {
     keep_former "$name.conf"
     control stop "$old"
     if [[ $unit = redoubt-sentinel ]]; then
-        { grep -iE '^\s*sentinel\s+monitor\s' "$4"; cat "$first"; grep -iE "^\s*sentinel\s+($state)\s" "$4" || true; } >"$work/first.conf"
+        { grep -iE '^\s*sentinel\s+monitor\s' "$4"; cat "$first"; grep -iE "^\s*(sentinel\s+($state)|#= insync)\s" "$4" || true; } >"$work/first.conf"
     elif [[ ${5-} && ! -s $6 ]]; then
         dd if="$5" iflag=nofollow status=none >"$work/nodes" || come_back "$old" "Cannot read $5."
         ! grep -q 'myself,master.* connected [0-9[]' "$work/nodes" || come_back "$old" "$old has become a master meanwhile."
