@@ -355,6 +355,21 @@ async fn sentinels_that_are_stopped_end_the_set_so_that_the_nodes_need_them_no_m
 }
 
 #[tokio::test]
+async fn a_master_that_is_stopped_waits_until_its_replica_has_joined() {
+    let mut tutorial = Tutorial::protected(&["appendonly yes"]).await;
+    tutorial.nodes[1..].iter_mut().for_each(|replica| replica.kill().unwrap());
+    shows(&tutorial.nodes[0], "insync_replicas", "0").await;
+    tutorial.sentinels.iter().for_each(|sentinel| sentinel.freeze().unwrap());
+    tutorial.nodes[1].restart().await.unwrap();
+    tutorial.nodes[1].catches_up(&tutorial.nodes[0], LIMIT).await.unwrap();
+    obeys(&tutorial.nodes[0], "CONFIG SET shutdown-timeout 60").await;
+    say(&tutorial.nodes[0], "SHUTDOWN").await;
+    tutorial.sentinels.iter().for_each(|sentinel| sentinel.thaw().unwrap());
+    shows(&tutorial.nodes[1], "role", "master").await;
+    answers(&tutorial.nodes[1], "GET k", "first").await;
+}
+
+#[tokio::test]
 async fn one_sentinel_at_a_time_is_restarted_without_an_end_of_the_set() {
     let mut tutorial = Tutorial::protected(&[]).await;
     for s in 0..3 {

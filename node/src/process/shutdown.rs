@@ -2,7 +2,7 @@
 //!
 //! With `failover` a master first has a replica take over (`shutdown/handover.rs`).
 //!
-//! A shutdown waits for replicas that lack writes, at most `shutdown-timeout`, and then saves,
+//! A shutdown waits for replicas that lack writes or are joining an automatic set, at most `shutdown-timeout`, and then saves,
 //! if there are save points or it was asked to. From the beginning of the wait to the exit no write is
 //! taken, so that none is acknowledged that neither a replica nor the file gets. It is called off by
 //! SHUTDOWN ABORT, or if it cannot save, unless it was forced: a node that cannot keep its data does
@@ -188,7 +188,7 @@ impl Attempt<'_> {
             tokio::pin!(acknowledged);
             acknowledged.as_mut().enable();
             let left_ms = deadline_ms - clock::unix_ms();
-            if left_ms <= 0 || lagging(&self.shared.lock()).is_empty() {
+            if left_ms <= 0 || !awaits_replicas(&self.shared.lock()) {
                 return Ok(());
             }
             // Check every 100 ms: a replica that disconnects ends the wait for it without any acknowledgement.
@@ -223,7 +223,7 @@ impl Attempt<'_> {
         let shared = self.shared;
         let mut core = shared.lock();
         let timeout_ms = i64::from(core.engine.settings.config.shutdown_timeout_secs) * 1000;
-        if options.now || timeout_ms == 0 || lagging(&core).is_empty() {
+        if options.now || timeout_ms == 0 || !awaits_replicas(&core) {
             return None;
         }
         core.engine.running.now_ms = clock::unix_ms();
@@ -328,6 +328,13 @@ fn first_base_comes(core: &Core) -> bool {
     let file = &core.engine.figures.facts.persistence.file;
     let unasked = !core.engine.is_master() || core.engine.replication.is_starting();
     unasked && file.mode == FileMode::Starting && file.rewrite_failures == 0
+}
+
+/// Whether a replica lacks writes, or could not take over since it has yet to join the automatic set.
+fn awaits_replicas(core: &Core) -> bool {
+    let feed = &core.engine.replication.feed;
+    let is_alone = feed.insync.is_automatic() && feed.insync.lacks_replicas();
+    !lagging(core).is_empty() || (is_alone && !feed.replica_infos(core.engine.monotonic_ms()).is_empty())
 }
 
 fn lagging(core: &Core) -> Vec<String> {
