@@ -26,7 +26,7 @@ mod tests;
 use std::collections::BTreeMap;
 
 use note::Progress;
-pub use note::Write;
+pub use note::{Write, note_text};
 use redoubt_planted::Planted;
 use redoubt_wire::resume::{Position, Verdict};
 use replies::Replies;
@@ -274,7 +274,7 @@ impl Sessions {
     /// Takes the next command of the master's stream, before it is applied.
     #[inline]
     pub fn follow(&mut self, args: &[&[u8]]) {
-        if let Some(text) = note::text_of(args) {
+        if let Some(text) = note_text(args) {
             self.take_note(text);
         } else if is_stand_in(args) && !self.planted.is(Mistake::KeepsTableOverStandIn) {
             self.clear();

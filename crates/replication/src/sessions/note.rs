@@ -40,7 +40,7 @@ pub(super) struct Progress {
 
 /// The text of a note, if the command is one.
 #[inline]
-pub(super) fn text_of<'a>(args: &[&'a [u8]]) -> Option<&'a [u8]> {
+pub fn note_text<'a>(args: &[&'a [u8]]) -> Option<&'a [u8]> {
     if let [b"REPLCONF", b"capa", b"session", b"capa", text] = *args { Some(text) } else { None }
 }
 

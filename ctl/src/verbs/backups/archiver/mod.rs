@@ -8,6 +8,7 @@
 //! The archiver fails over with the master, and so needs no election. Its only state is the writes that wait. Each arrow
 //! from the master ends on disk, so the store never keeps a node waiting.
 
+mod blanks;
 mod chain;
 mod keeper;
 mod master;

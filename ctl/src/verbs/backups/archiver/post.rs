@@ -23,6 +23,7 @@ use redoubt_archive::name::{Base, Name, Segment, Tag};
 use redoubt_archive::store::no_marker;
 use redoubt_replication::stamps::Report;
 
+use super::blanks::Blanks;
 use super::queue::{Queue, stand_by};
 use super::{Shared, start, stream, wait_until};
 
@@ -179,7 +180,15 @@ impl Post {
     }
 
     /// Uploads a line and a part of a spool. It gives up only when the post is closed.
-    pub fn upload(&self, job: Job, name: Name, line: &str, spool: &Arc<Spool>, range: Range<u64>) -> Result {
+    pub fn upload(
+        &self,
+        job: Job,
+        name: Name,
+        line: &str,
+        spool: &Arc<Spool>,
+        range: Range<u64>,
+        blanks: &Blanks,
+    ) -> Result {
         let mut pauses = RETRIES;
         let mut tries_again = |error: &redoubt_archive::Error| {
             self.note::<()>(job, Err(error));
@@ -191,7 +200,13 @@ impl Post {
         };
         let mut upload = self.shared.archive.upload(name, &mut tries_again);
         upload.write(line.as_bytes())?;
-        Extent::new(spool, range).read(|bytes| upload.write(bytes).map_err(Error::from))?;
+        let (mut offset, mut piece) = (range.start, Vec::new());
+        Extent::new(spool, range).read(|bytes| {
+            bytes.clone_into(&mut piece);
+            blanks.apply(offset, &mut piece);
+            offset += piece.len() as u64;
+            upload.write(&piece).map_err(Error::from)
+        })?;
         upload.finish()?;
         self.note(job, Result::Ok(()));
         Ok(())

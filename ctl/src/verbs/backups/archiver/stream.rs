@@ -9,6 +9,7 @@ use redoubt_admin::transfer::spool::{Command, Cursor};
 use redoubt_archive::cutter::Cutter;
 use redoubt_archive::name::{Name, Segment};
 
+use super::blanks::Blanks;
 use super::post::{Job, Post, new_tag};
 use super::start::Start;
 use super::tap::{Ending, Tap};
@@ -24,6 +25,7 @@ struct Stream<'a> {
     /// The archive has all that it can use of this stream.
     is_drained: bool,
     cutter: Cutter,
+    blanks: Blanks,
     last_upload: Option<Instant>,
 }
 
@@ -39,7 +41,15 @@ pub fn archive(
     if tap.ending.get().is_none() || snapshot.is_some() {
         keeper::start(post, snapshot);
     }
-    let mut stream = Stream { post, tap, has_waited, is_drained: false, cutter, last_upload: None };
+    let mut stream = Stream {
+        post,
+        tap,
+        has_waited,
+        is_drained: false,
+        cutter,
+        blanks: Blanks::default(),
+        last_upload: None,
+    };
     let ending = stream.run(offset);
     // An archiver that stops leaves the rest to the next. Otherwise only a spool that cannot be read ends early.
     if stream.is_drained || !post.state().is_closed {
@@ -62,7 +72,9 @@ impl Stream<'_> {
             cursor.end = self.tap.shelf.spool.range().end;
             // If the master has got this part from a node that had restarted, the archive's end may lie within a stand-in.
             while cursor.command(&mut command).inspect_err(|_| post.state().needs_snapshot = true)? {
-                self.cutter.handle(&command.args(), cursor.at);
+                let args = command.args();
+                self.blanks.handle(&args, &command.far, cursor.at);
+                self.cutter.handle(&args, cursor.at);
                 self.upload()?;
             }
             let interval = Duration::from_millis(post.shared.settings.lock().interval_ms);
@@ -102,10 +114,12 @@ impl Stream<'_> {
                 &context.line(),
                 spool,
                 segment.from.offset..segment.to.offset,
+                &self.blanks,
             );
             self.post.state().uploading_ms = None;
             uploaded?;
             spool.release(segment.to.offset);
+            self.blanks.release(segment.to.offset);
             let mut state = self.post.state();
             state.uploaded.push(segment);
             (state.end, state.prunes) = (Some(segment), self.cutter.owns(0));

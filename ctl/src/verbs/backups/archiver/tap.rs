@@ -12,6 +12,7 @@ use redoubt_admin::{Error, Result, error};
 use redoubt_archive::name::{Base, History, Name, Point};
 use redoubt_replication::lineage::ReplId;
 
+use super::blanks::Blanks;
 use super::post::{Job, Post, new_tag};
 use super::shelf::Shelf;
 use crate::table::size;
@@ -136,7 +137,7 @@ impl Snapshot {
         let spool = Spool::new(0);
         download(&self.link, |_| (), |bytes| append(post, &spool, bytes, spool.range().end, u64::MAX))?;
         let base = Base { bytes: spool.range().end, ..self.base };
-        post.upload(Job::Bases, Name::Base(base), "", &spool, spool.range())?;
+        post.upload(Job::Bases, Name::Base(base), "", &spool, spool.range(), &Blanks::default())?;
         post.say(format_args!("A snapshot of {} is archived.", size(base.bytes)));
         Ok(base)
     }
