@@ -122,9 +122,15 @@ impl Annotation {
                 );
                 return into.extend_from_slice(b"\r\n");
             }
+            // Each write of a proxy's client has such a line, since its note is in the stream and not in the file.
+            Annotation::HistoryPoint(Some((replid, offset))) => {
+                for part in ["#REPL:", replid.as_str(), " ", itoa::Buffer::new().format(offset), "\r\n"] {
+                    into.extend_from_slice(part.as_bytes());
+                }
+                return;
+            }
             Annotation::After(bytes) => format!("#AFTER:{bytes}\r\n"),
             Annotation::Time(unix_s) => format!("#TS:{unix_s}\r\n"),
-            Annotation::HistoryPoint(Some((replid, offset))) => format!("#REPL:{replid} {offset}\r\n"),
             Annotation::HistoryPoint(None) => "#REPL:?\r\n".into(),
             Annotation::Unsynced => "#UNSYNCED\r\n".into(),
             Annotation::Unknown => return,
