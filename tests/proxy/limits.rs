@@ -1,5 +1,7 @@
 //! The proxy's limits, its Unix socket, and its end.
 
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 use redoubt_harness::binaries::proxy_built;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
@@ -38,6 +40,8 @@ async fn a_unix_socket_serves_and_a_stop_answers_the_requests_in_flight() {
     let (mut local, mut replies) = (tokio::net::UnixStream::connect(&path).await.unwrap(), String::new());
     local.write_all(b"WAIT 9 1000\r\n").await.unwrap();
     site.blocks(1).await;
+    kill(Pid::from_raw(site.proxy.pid() as i32), Signal::SIGHUP).unwrap();
+    assert_eq!(site.line().await.ask("PING").await, "PONG");
     assert!(site.proxy.terminate().await.unwrap());
     local.read_to_string(&mut replies).await.unwrap();
     assert!(replies.starts_with(':') && !path.exists(), "{replies}");

@@ -3,10 +3,10 @@
 //!
 //! `REDOUBT_PROXY_FAULTS` sets the number of faults under load.
 
+mod archive;
 mod commands;
 mod failovers;
 #[path = "../interpreters/mod.rs"]
-#[allow(dead_code)] // These tests keep their scripts beside them.
 mod interpreters;
 mod libraries;
 mod limits;

@@ -21,6 +21,10 @@ pub(super) enum Kind {
     Plain,
     /// A command about the node. A session keeps no such reply, so no write may follow it in flight.
     Unkept,
+    /// EVAL or EVAL_RO, whose script `scripts.rs` keeps.
+    Eval,
+    /// EVALSHA or EVALSHA_RO.
+    EvalSha,
     Multi,
     Exec,
     Discard,
@@ -104,8 +108,12 @@ pub(super) fn classify(args: &[&[u8]]) -> (Kind, Effect) {
         | b"zmscore" | b"zrank" | b"zrevrank" | b"zrange" | b"zrevrange" | b"zrangebyscore" | b"zrevrangebyscore"
         | b"zrangebylex" | b"zrevrangebylex" | b"zrandmember" | b"zinter" | b"zintercard" | b"zunion" | b"zdiff" | b"xlen"
         | b"xrange" | b"xrevrange" | b"xpending" | b"xinfo" | b"geodist" | b"geohash" | b"geopos" | b"geosearch"
-        | b"georadius_ro" | b"georadiusbymember_ro" | b"pfcount" | b"eval_ro" | b"evalsha_ro" | b"fcall_ro" | b"ping"
-        | b"echo" | b"clusterscan" => (Kind::Plain, Effect::None),
+        | b"georadius_ro" | b"georadiusbymember_ro" | b"pfcount" | b"fcall_ro" | b"ping" | b"echo"
+        | b"clusterscan" => (Kind::Plain, Effect::None),
+        b"eval" => (Kind::Eval, Effect::Write),
+        b"eval_ro" => (Kind::Eval, Effect::None),
+        b"evalsha" => (Kind::EvalSha, Effect::Write),
+        b"evalsha_ro" => (Kind::EvalSha, Effect::None),
         b"scan" => (Kind::Scan(1), Effect::None),
         b"hscan" | b"sscan" | b"zscan" => (Kind::Scan(2), Effect::None),
         b"multi" => (Kind::Multi, Effect::None),

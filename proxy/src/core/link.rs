@@ -447,7 +447,7 @@ impl Client {
         if let Some(what) = self.state.unmovable {
             return Some(Ending::Unmovable(what));
         }
-        if self.has_left {
+        if self.has_left || (self.state.is_subscribed() && !self.terms.resubscribes) {
             return Some(Ending::Ordinary);
         }
         let is_past_help =

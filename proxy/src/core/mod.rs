@@ -25,6 +25,7 @@ mod link;
 mod mistakes;
 mod replies;
 mod requests;
+mod scripts;
 #[cfg(test)]
 mod sim;
 mod state;
@@ -36,13 +37,14 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 
 pub use buffer::Buffer;
-use commands::Effect;
-pub use cursors::Tags;
+use commands::{Effect, Kind};
+use cursors::Tags;
 use link::{Link, Outage, Session};
 use mistakes::Planted;
 use redoubt_wire::resp::request::RequestParser;
 use redoubt_wire::resp::value::Decoder;
 use requests::Request;
+use scripts::Scripts;
 use state::State;
 
 /// The bytes that may wait for one side before the proxy stops reading from the other.
@@ -53,8 +55,18 @@ const PAUSE_BYTES: usize = 1 << 20;
 pub struct Terms {
     /// The longest wait for a master.
     pub master_timeout_ms: u64,
+    /// Whether a subscriber goes on with a new link. Otherwise it is closed, which tells it that it may have missed messages.
+    pub resubscribes: bool,
     /// The numbers by which cursors name their nodes.
-    pub tags: RefCell<Tags>,
+    tags: RefCell<Tags>,
+    scripts: RefCell<Scripts>,
+}
+
+impl Terms {
+    /// The terms of a proxy that has just started.
+    pub fn new(master_timeout_ms: u64, resubscribes: bool) -> Terms {
+        Terms { master_timeout_ms, resubscribes, tags: RefCell::default(), scripts: RefCell::default() }
+    }
 }
 
 /// An event at one of a client's two sockets, or news of the master.
@@ -166,6 +178,8 @@ pub struct Client {
     decoder: Decoder,
     /// The confirmations so far of the (un)subscription in flight.
     confirmations: Vec<Vec<u8>>,
+    /// The number of them that answers it, once the first has come.
+    confirmations_due: usize,
     link: Link,
     outage: Option<Outage>,
     session: Session,
@@ -201,6 +215,7 @@ impl Client {
             from_node: Buffer::default(),
             decoder: replies::decoder(),
             confirmations: Vec::new(),
+            confirmations_due: 0,
             link: Link::Unneeded,
             outage: None,
             session: Session::new(secret),
@@ -286,13 +301,25 @@ impl Client {
             && self.outage.is_some()
     }
 
+    /// Whether a healthy master would answer at once.
+    pub fn expects_reply(&self) -> bool {
+        match self.link {
+            _ if !self.wants_replies() => false,
+            Link::Greeting(_) => true,
+            Link::Up => {
+                self.head < self.next && !matches!(self.queue[self.head].kind, Kind::Blocking(_) | Kind::Wait)
+            }
+            _ => false,
+        }
+    }
+
     /// Whether a client that has left can expect nothing more.
     fn is_of_no_use(&self) -> bool {
         let was_sent = |request: &Request| request.sent_ms.is_some() && request.was_error.is_none();
         match self.link {
             Link::Closed => false,
             Link::Opaque => self.to_node.is_empty(),
-            _ if self.is_blocked() || !self.awaits_reply() => true,
+            _ if self.is_blocked() || self.waits_without_end() || !self.awaits_reply() => true,
             // The client may have given up, and sent its request again on another connection.
             Link::Up | Link::Leaving { .. } | Link::Draining { .. } => {
                 self.queue.range(self.next..).any(was_sent)

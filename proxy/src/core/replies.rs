@@ -14,7 +14,7 @@ use super::{Client, Ending, Unwaited, Watch, cursors};
 const LONG_READ_BYTES: usize = 16 << 10;
 
 /// The beginnings of the errors with which a node says that it has not run a command, since it is not a serving master.
-const REFUSALS: [&str; 12] = [
+const REFUSALS: [&str; 11] = [
     "READONLY You can't write",
     "READONLY This node",
     "MASTERDOWN Link with",
@@ -24,7 +24,6 @@ const REFUSALS: [&str; 12] = [
     "LOADING Valkey is",
     "LOADING This",
     "CLUSTERDOWN ",
-    "MOVED ",
     "UNBLOCKED force unblock",
     "ERR max number of clients",
 ];
@@ -44,7 +43,10 @@ pub(super) fn decoder() -> Decoder {
 pub(super) fn is_refusal(reply: &[u8]) -> bool {
     let Some(text) = reply.strip_prefix(b"-") else { return false };
     let text = text.strip_prefix(b"EXECABORT Transaction discarded because of: ").unwrap_or(text);
-    REFUSALS.iter().any(|refusal| text.starts_with(refusal.as_bytes()))
+    // A script that has run may use this word in an error of its own.
+    let is_moved =
+        matches!(text.strip_prefix(b"MOVED "), Some([b'0'..=b'9', rest @ ..]) if rest.contains(&b':'));
+    is_moved || REFUSALS.iter().any(|refusal| text.starts_with(refusal.as_bytes()))
 }
 
 pub(super) fn is_error(reply: &[u8]) -> bool {
@@ -184,16 +186,19 @@ impl Client {
             }
             (None, Kind::Subscription) if !has_failed => {
                 // A break must not leave the client with half of the confirmations.
+                if self.confirmations.is_empty() {
+                    self.confirmations_due =
+                        self.with_args(self.head, |args| self.state.confirmations_of(args));
+                }
                 self.confirmations.push(reply.to_vec());
-                if self.confirmations.len()
-                    < self.with_args(self.head, |args| self.state.confirmations_of(args))
-                {
+                if self.confirmations.len() < self.confirmations_due {
                     return;
                 }
                 std::mem::take(&mut self.confirmations).iter().for_each(|frame| self.confirm(frame));
             }
             (None, _) => self.to_client.extend(reply),
         }
+        self.note_scripts(reply);
         match (kind, effect) {
             (Kind::Exec, _) if self.is_in_transaction => self.end_transaction(),
             _ if has_failed => {}
@@ -215,6 +220,28 @@ impl Client {
         if !self.is_in_transaction {
             self.queue.drain(..self.head);
             (self.head, self.next) = (0, self.next - self.head);
+        }
+    }
+
+    /// Learns from the reply to the oldest request in flight which scripts the node has.
+    fn note_scripts(&self, reply: &[u8]) {
+        let (request, node) = (&self.queue[self.head], self.node.unwrap_or_default());
+        let have_run = match request.kind {
+            Kind::Eval if !reply.starts_with(b"-NOAUTH") => {
+                return self.with_args(self.head, |args| {
+                    if let Some(text) = args.get(1) {
+                        self.terms.scripts.borrow_mut().keep(text, node);
+                    }
+                });
+            }
+            Kind::EvalSha if !self.is_in_transaction && !is_error(reply) => self.head..self.head + 1,
+            Kind::Exec if matches!(reply, [b'*', b'1'..=b'9', ..]) => 0..self.head,
+            _ => return,
+        };
+        for index in have_run {
+            if self.queue[index].kind == Kind::EvalSha && self.queue[index].is_rewritten {
+                self.with_args(index, |args| self.terms.scripts.borrow_mut().note_cached(args, node));
+            }
         }
     }
 

@@ -51,6 +51,8 @@ pub(super) struct Request {
     pub was_error: Option<bool>,
     /// An EXEC was sent as DISCARD, since its WATCH is lost.
     pub is_discarded: bool,
+    /// It was last sent in another form than the client's.
+    pub is_rewritten: bool,
 }
 
 impl Request {
@@ -78,6 +80,12 @@ impl Client {
     pub(super) fn is_blocked(&self) -> bool {
         let is_blocking = |request: &Request| matches!(request.kind, Kind::Blocking(_));
         self.queue.get(self.head).is_some_and(is_blocking)
+    }
+
+    /// Whether the client's oldest request is a WAIT without a timeout.
+    pub(super) fn waits_without_end(&self) -> bool {
+        self.queue.get(self.head).is_some_and(|request| request.kind == Kind::Wait)
+            && self.with_args(self.head, |args| args[args.len() - 1] == b"0")
     }
 
     /// Calls `read` with the arguments of the request at `index`.
@@ -113,6 +121,9 @@ impl Client {
                     // A web page can make a browser send this to loopback, with commands in its body.
                     let (kind, effect) =
                         if is_http(args[0]) { (Kind::Invalid, Effect::None) } else { classify(&args) };
+                    if args.len() == 1 && args[0].eq_ignore_ascii_case(b"reset") {
+                        self.parsed_transaction = None;
+                    }
                     (len, kind, effect)
                 }
                 Err(_) => (0, Kind::Invalid, Effect::None),
@@ -143,6 +154,7 @@ impl Client {
                 is_refused: false,
                 was_error: None,
                 is_discarded: false,
+                is_rewritten: false,
             });
             self.parsed += len as u64;
         }
@@ -272,6 +284,7 @@ impl Client {
             && self.is_in_transaction
             && !has_failed_command();
         let request = &mut self.queue[self.next];
+        request.is_rewritten = rewritten.is_some();
         match rewritten {
             _ if is_discarded => encode_command(self.to_node.tail(), &["DISCARD"]),
             Some(bytes) => self.to_node.extend(&bytes),
@@ -303,6 +316,9 @@ impl Client {
             Kind::Scan(at) => replace(at.into(), &|cursor| {
                 cursors::for_node(cursor, self.tag()).map(|cursor| cursor.to_string())
             }),
+            Kind::EvalSha => {
+                self.with_args(index, |args| self.terms.scripts.borrow().expand(args, self.node?))
+            }
             Kind::Blocking(timeout) => {
                 let waited_ms = now_ms - request.sent_ms?;
                 // A timeout of 0 has no end, and the node refuses a negative one.

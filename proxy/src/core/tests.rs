@@ -22,7 +22,7 @@ struct Bench {
 
 impl Bench {
     fn new() -> Bench {
-        let terms = Rc::new(Terms { master_timeout_ms: 30_000, tags: RefCell::default() });
+        let terms = Rc::new(Terms::new(30_000, true));
         Bench { client: Client::new(terms, 7), now_ms: 0, ending: None, is_reachable: true }
     }
 
@@ -152,6 +152,21 @@ fn nothing_is_sent_again_for_a_client_that_has_left() {
 }
 
 #[test]
+fn a_client_that_has_left_keeps_no_link_waiting_for_ever() {
+    let mut bench = Bench::linked("doubt");
+    assert_eq!(bench.send("WAIT 5 0").input(Input::ClientLeft).ending, Some(Ending::Ordinary));
+
+    // RESET has ended the transaction, so this pop blocks.
+    let mut bench = Bench::linked("doubt");
+    bench
+        .send("MULTI, RESET, BRPOP jobs 0")
+        .node("+OK\r\n")
+        .node("+RESET\r\n")
+        .node(&opened('a', "doubt", ""));
+    assert_eq!(bench.input(Input::ClientLeft).ending, Some(Ending::Ordinary));
+}
+
+#[test]
 fn a_request_that_breaks_every_link_is_given_up() {
     let mut bench = Bench::linked("doubt");
     bench.send("EVAL loop 0");
@@ -209,6 +224,51 @@ fn a_subscriber_that_its_node_has_closed_is_closed_too() {
 }
 
 #[test]
+fn without_resubscribe_a_subscriber_learns_of_a_move() {
+    for (command, reply, goes_on) in
+        [("SUBSCRIBE a", "*3\r\n$9\r\nsubscribe\r\n$1\r\na\r\n:1\r\n", false), ("GET a", "$-1\r\n", true)]
+    {
+        let mut bench = Bench::linked("doubt");
+        bench.client.terms = Rc::new(Terms::new(30_000, false));
+        assert_eq!(bench.send(command).node(reply).input(Input::MasterChanged).ending.is_none(), goes_on);
+    }
+}
+
+/// A library that reconnects subscribes to all its channels in one command. Work for each pair of them would take hours here.
+#[test]
+fn one_command_subscribes_to_many_channels() {
+    let (mut bench, names) =
+        (Bench::linked("doubt"), Vec::from_iter((100_000..200_000).map(|n| n.to_string())));
+    let confirmations = String::from_iter(
+        names.iter().map(|name| format!("*3\r\n$9\r\nsubscribe\r\n$6\r\n{name}\r\n:1\r\n")),
+    );
+    assert!(
+        bench.send(&format!("SUBSCRIBE {}", names.join(" "))).node(&confirmations).told() == confirmations
+    );
+}
+
+#[test]
+fn a_new_node_gets_the_text_of_a_script_until_it_has_run_it() {
+    const BY_SHA: &str = "EVALSHA 11F6AD8EC52A2984ABAAFD7C3B516503785C2072 1 k";
+    let mut bench = Bench::linked("doubt");
+    assert_eq!(bench.send("EVAL x 0").node(":1\r\n").send(BY_SHA).sent(), format!("EVAL x 0, {BY_SHA}"));
+    assert_eq!(bench.fail_over("known", "").sent(), "EVAL x 1 k");
+    bench.node("-OOM\r\n");
+    for outcome in ["*-1\r\n", "*1\r\n:1\r\n"] {
+        assert_eq!(bench.send(&format!("MULTI, {BY_SHA}, EXEC")).sent(), "MULTI, EVAL x 1 k, EXEC");
+        bench.node("+OK\r\n+QUEUED\r\n").node(outcome);
+    }
+    assert_eq!(bench.send(BY_SHA).sent(), BY_SHA);
+}
+
+#[test]
+fn an_error_that_a_script_has_made_up_is_no_refusal() {
+    let mut bench = Bench::linked("off");
+    assert_eq!(bench.send("EVAL x 0").node("-MOVED already\r\n").told(), "-MOVED already\r\n");
+    assert_eq!(bench.send("EVAL x 0").node("-MOVED 7 host:6379\r\n").told(), "");
+}
+
+#[test]
 fn after_a_long_reply_writes_wait_for_reads() {
     let mut bench = Bench::linked("doubt");
     assert_eq!(bench.send("GET k, INCR n").sent(), "GET k, INCR n");
@@ -249,10 +309,10 @@ proptest! {
     fn no_bytes_of_either_side_cause_a_panic(steps in prop::collection::vec((0..4, 0..14usize), 0..40)) {
         const REQUESTS: [&str; 14] = [
             "MULTI", "EXEC", "SELECT", "SUBSCRIBE", "UNSUBSCRIBE", "HELLO 3 AUTH", "SCAN", "BRPOP", "XREAD BLOCK",
-            "XREADGROUP", "CLIENT", "CLIENT CAPA x", "RESET", "INCR n",
+            "XREADGROUP", "CLIENT, EVAL", "CLIENT CAPA x", "RESET", "INCR n, EVALSHA",
         ];
         const REPLIES: [&str; 14] = [
-            "+OK\r\n", "+OK\r\n+OK\r\n", "-ERR\r\n", "-MOVED 1 a\r\n", "*3\r\n", "$1\r\n", ">0\r\n", "*-1\r\n", "?",
+            "+OK\r\n", "+OK\r\n+OK\r\n", "-ERR\r\n", "-MOVED 1 a:1\r\n", "*3\r\n", "$1\r\n", ">0\r\n", "*-1\r\n", "?",
             ">1\r\n$9\r\ndismissed\r\n", ">1\r\n$9\r\nsubscribe\r\n", "*2\r\n$1\r\n5\r\n:1\r\n", "+QUEUED\r\n", MASTER,
         ];
         let mut bench = Bench::linked("doubt");

@@ -33,6 +33,7 @@ pub struct Config {
     /// `None` unless `tls` is on.
     pub tls: Option<Settings>,
     pub master_timeout_secs: u32,
+    pub resubscribes: bool,
     pub maxclients: usize,
     pub max_buffer_bytes: usize,
     pub http_bind: Vec<String>,
@@ -54,7 +55,7 @@ macro_rules! set {
     };
 }
 
-const DIRECTIVES: [(&str, Setter); 23] = [
+const DIRECTIVES: [(&str, Setter); 24] = [
     ("bind", set!(bind = words)),
     ("port", set!(port = number::<u16>)),
     ("unixsocket", set!(unixsocket = path)),
@@ -78,6 +79,7 @@ const DIRECTIVES: [(&str, Setter); 23] = [
         words(directive).map(|names| tls(config).expected_peer_name = names)
     }),
     ("master-timeout", set!(master_timeout_secs = positive::<u32>)),
+    ("resubscribe", set!(resubscribes = yes_or_no)),
     ("maxclients", set!(maxclients = |directive| Ok(positive::<u32>(directive)? as usize))),
     ("max-buffer-memory", set!(max_buffer_bytes = buffer_bytes)),
     ("http-bind", set!(http_bind = words)),
@@ -103,6 +105,7 @@ impl Config {
             lookup_password: None,
             tls: None,
             master_timeout_secs: 30,
+            resubscribes: true,
             maxclients: 10_000,
             max_buffer_bytes: 1 << 30,
             http_bind: loopback(),

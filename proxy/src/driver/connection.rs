@@ -13,7 +13,8 @@ use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::time::{Sleep, sleep_until, timeout};
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::shared::{Reason, Shared};
+use super::lateness::Wait;
+use super::shared::{Reason, Shared, Trouble};
 use crate::core::{Buffer, Client, Ending, Input, Output};
 
 /// The time for which a client that is closed may leave its last replies unread.
@@ -37,6 +38,8 @@ struct Connection<S> {
     /// The value of [`Shared::master_changes`] that the state machine knows of.
     master_changes: usize,
     timer: Option<(u64, Pin<Box<Sleep>>)>,
+    /// The wait for the node's next bytes, if they should come at once.
+    wait: Option<Wait>,
     /// This client's part of the proxy's gauges: itself, its session, its wait and its buffers.
     counted: [usize; 4],
 }
@@ -59,6 +62,7 @@ pub async fn serve(shared: Rc<Shared>, mut socket: impl AsyncRead + AsyncWrite +
         socket,
         link: Link::None,
         timer: None,
+        wait: None,
         counted: [0; 4],
     };
     let mut news = pin!(shared.news.notified());
@@ -98,6 +102,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
                 has_progressed |= step(self, cx)?;
             }
             self.count()?;
+            if !self.client.expects_reply() {
+                self.end_wait();
+            } else if self.wait.is_none() {
+                self.wait = Some(self.shared.lateness.begin());
+            }
             if !has_progressed && !self.poll_timer(cx) {
                 return Poll::Pending;
             }
@@ -117,7 +126,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
                 }
                 Output::Disconnect => {
                     self.link = Link::None;
-                    self.shared.note_trouble();
+                    self.shared.note_trouble(Trouble::Link);
                 }
                 Output::Moved { recovered, repeated } => {
                     let figures = &self.shared.figures;
@@ -190,6 +199,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
             Poll::Ready(bytes) => Input::FromNode(bytes),
         };
         self.client.handle(self.shared.now_ms(), input);
+        drop(scratch);
+        self.end_wait();
         Ok(true)
     }
 
@@ -230,6 +241,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
 
     /// Ends the session, and gives the client its last replies for as long as it reads them.
     async fn finish(&mut self) {
+        self.end_wait();
         if let Link::Open(mut stream) = std::mem::replace(&mut self.link, Link::None) {
             // A master that misses this ends the session by itself.
             let _ = poll_fn(|cx| Poll::Ready(write(&mut stream, cx, &mut self.client.to_node))).await;
@@ -246,6 +258,12 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
 }
 
 impl<S> Connection<S> {
+    fn end_wait(&mut self) {
+        if let Some(wait) = self.wait.take() {
+            self.shared.lateness.end(wait);
+        }
+    }
+
     fn set_counts(&mut self, counts: [usize; 4]) {
         let figures = &self.shared.figures;
         let gauges: [&Cell<usize>; 4] =
@@ -260,6 +278,7 @@ impl<S> Connection<S> {
 impl<S> Drop for Connection<S> {
     fn drop(&mut self) {
         self.set_counts([0; 4]);
+        self.end_wait();
     }
 }
 

@@ -1,7 +1,7 @@
 //! The tasks that find the master: one asks each Sentinel or node of the configuration, and one probes the master.
 //!
-//! The proxy never judges the master itself. A probe that is late, like a link that breaks, only makes it ask more often. So it learns
-//! of a failover within [`HURRIED`], and costs the sources little while all is well.
+//! The proxy never judges the master itself. A probe or a reply that is late, like a link that breaks, only makes it ask more often. So it
+//! learns of a failover within [`HURRIED`], and costs the sources little while all is well.
 
 use std::convert::Infallible;
 use std::io;
@@ -17,7 +17,7 @@ use tokio::io::AsyncWriteExt;
 use tokio::task::spawn_local;
 use tokio::time::{sleep, timeout};
 
-use super::shared::Shared;
+use super::shared::{Shared, Trouble};
 use crate::core::finder::{Address, Report};
 
 /// The pause between two questions to a source, while all is well.
@@ -37,6 +37,7 @@ pub fn start(shared: &Rc<Shared>) {
         spawn_local(follow_source(shared.clone(), source.clone()));
     }
     spawn_local(follow_master(shared.clone()));
+    spawn_local(watch_replies(shared.clone()));
 }
 
 /// A connection of the proxy's own.
@@ -114,9 +115,17 @@ async fn ask_source(
         if last_error.take().is_some() {
             notice!("{source} answers again");
         }
-        match shared.trouble_ms() {
-            Some(ms) => sleep(Duration::from_millis(ms / 50).clamp(HURRIED, CALM)).await,
-            None => drop(timeout(CALM, shared.trouble.notified()).await),
+        let pause =
+            shared.trouble_ms().map_or(CALM, |ms| Duration::from_millis(ms / 50).clamp(HURRIED, CALM));
+        let _ = timeout(pause, shared.trouble.notified()).await;
+    }
+}
+
+async fn watch_replies(shared: Rc<Shared>) {
+    loop {
+        sleep(PROBE).await;
+        if shared.lateness.tick() {
+            shared.note_trouble(Trouble::LateReply);
         }
     }
 }
@@ -152,7 +161,7 @@ async fn probe(shared: &Shared, master: &Address) -> Infallible {
             warning!("Can't reach the master {master}: {error}.");
         }
         pause = (2 * pause).clamp(HURRIED, LONGEST_PAUSE);
-        shared.note_trouble();
+        shared.note_trouble(Trouble::Link);
         in_time(shared, sleep(pause)).await;
     }
 }
@@ -163,7 +172,7 @@ async fn in_time<T>(shared: &Shared, work: impl Future<Output = T>) -> T {
     loop {
         match timeout(PROBE, &mut work).await {
             Ok(outcome) => return outcome,
-            Err(_) => shared.note_trouble(),
+            Err(_) => shared.note_trouble(Trouble::Link),
         }
     }
 }

@@ -5,6 +5,7 @@
 mod config;
 mod connection;
 mod finding;
+mod lateness;
 mod shared;
 
 use std::ffi::OsString;
@@ -114,6 +115,8 @@ async fn serve(mut config: Config) -> Result<(), String> {
     let on_signal = |kind| signal(kind).map_err(|error| format!("Can't handle signals: {error}"));
     let (mut terminated, mut interrupted) =
         (on_signal(SignalKind::terminate())?, on_signal(SignalKind::interrupt())?);
+    // As with a node, the end of a terminal or a log's rotation must not end the process.
+    let _hangups = on_signal(SignalKind::hangup())?;
 
     let addresses = Addresses {
         bind: &config.bind,

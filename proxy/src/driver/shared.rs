@@ -15,6 +15,7 @@ use tokio::sync::Notify;
 use tokio::time::timeout;
 
 use super::config::Config;
+use super::lateness::Lateness;
 use crate::core::Terms;
 use crate::core::finder::{Address, Finder, Report};
 
@@ -38,6 +39,14 @@ pub enum Reason {
 }
 
 const REASONS: [&str; 5] = ["doubt", "state", "no_master", "buffers", "maxclients"];
+
+/// A sign that the master may change. The kinds age apart, so that an application with slow commands learns of a kill as soon as others.
+#[derive(Clone, Copy, Debug)]
+pub enum Trouble {
+    /// A link has broken, or the probe has had no answer.
+    Link,
+    LateReply,
+}
 
 #[derive(Debug, Default)]
 pub struct Figures {
@@ -66,32 +75,34 @@ pub struct Shared {
     pub trouble: Notify,
     /// The master has answered the last probe.
     pub is_master_up: Cell<bool>,
+    pub lateness: Lateness,
     tls: Option<Certificates>,
     started: Instant,
     finder: RefCell<Finder>,
     master: RefCell<Option<Address>>,
-    /// The first and the last sign of the latest trouble.
-    troubled_ms: Cell<(u64, u64)>,
+    /// The first and the last sign of the latest [`Trouble`] of each kind.
+    troubled_ms: [Cell<(u64, u64)>; 2],
     warned_ms: Cell<Option<u64>>,
     is_stopping: Cell<bool>,
 }
 
 impl Shared {
     pub fn new(config: Config, tls: Option<Certificates>) -> Shared {
-        let master_timeout_ms = u64::from(config.master_timeout_secs) * 1000;
+        let terms = Terms::new(u64::from(config.master_timeout_secs) * 1000, config.resubscribes);
         Shared {
             config,
-            terms: Rc::new(Terms { master_timeout_ms, tags: RefCell::default() }),
+            terms: Rc::new(terms),
             figures: Figures::default(),
             scratch: RefCell::new(vec![0; 128 << 10].into()),
             news: Notify::new(),
             trouble: Notify::new(),
             is_master_up: Cell::new(false),
+            lateness: Lateness::default(),
             tls,
             started: Instant::now(),
             finder: RefCell::default(),
             master: RefCell::default(),
-            troubled_ms: Cell::default(),
+            troubled_ms: Default::default(),
             warned_ms: Cell::default(),
             is_stopping: Cell::new(false),
         }
@@ -149,21 +160,23 @@ impl Shared {
     }
 
     /// Has the sources asked often for a while.
-    pub fn note_trouble(&self) {
-        let now_ms = self.now_ms();
-        match self.trouble_ms() {
-            Some(_) => self.troubled_ms.update(|(first_ms, _)| (first_ms, now_ms)),
-            None => {
-                self.troubled_ms.set((now_ms, now_ms));
-                self.trouble.notify_waiters();
-            }
+    pub fn note_trouble(&self, kind: Trouble) {
+        let (now_ms, signs) = (self.now_ms(), &self.troubled_ms[kind as usize]);
+        let (first_ms, last_ms) = signs.get();
+        if now_ms - last_ms < HURRY_MS {
+            signs.set((first_ms, now_ms));
+        } else {
+            signs.set((now_ms, now_ms));
+            self.trouble.notify_waiters();
         }
     }
 
-    /// The time for which there has been trouble, if there still is.
+    /// The time for which the latest trouble has lasted, if it still does.
     pub fn trouble_ms(&self) -> Option<u64> {
-        let (now_ms, (first_ms, last_ms)) = (self.now_ms(), self.troubled_ms.get());
-        (now_ms - last_ms < HURRY_MS).then(|| now_ms - first_ms)
+        let now_ms = self.now_ms();
+        let lasting =
+            self.troubled_ms.iter().map(Cell::get).filter(|(_, last_ms)| now_ms - last_ms < HURRY_MS);
+        lasting.map(|(first_ms, _)| now_ms - first_ms).min()
     }
 
     /// Counts and logs a client that the proxy closes.

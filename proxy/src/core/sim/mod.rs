@@ -11,7 +11,6 @@ mod application;
 mod node;
 mod tests;
 
-use std::cell::RefCell;
 use std::rc::Rc;
 
 use application::Application;
@@ -151,7 +150,7 @@ impl World {
             links: Vec::new(),
             seats: Vec::new(),
             current: [0; CLIENTS],
-            terms: Rc::new(Terms { master_timeout_ms: 10_000, tags: RefCell::default() }),
+            terms: Rc::new(Terms::new(10_000, true)),
             tokens: 0,
             figures: Figures::default(),
         };

@@ -1,4 +1,4 @@
-"""redis-py, Celery and RQ with their default settings, for libraries.rs: libraries.py PORT counters|queues"""
+"""redis-py, Celery and RQ with their default settings, for proxy/libraries.rs: behind_proxy.py counters|queues PORT"""
 
 import os
 import subprocess
@@ -11,9 +11,10 @@ import redis
 from celery import Celery
 from rq import Queue
 
-PORT = os.environ.get("PROXY_PORT") or sys.argv[1]
+PORT = os.environ.get("PROXY_PORT") or sys.argv[2]
 URL = f"redis://127.0.0.1:{PORT}"
-app = Celery("libraries", broker=URL)
+QUEUES = ("celery", "rq", "brpop")
+app = Celery("behind_proxy", broker=URL)
 
 
 def note(queue, number):
@@ -45,19 +46,29 @@ def counters():
     print(f"redis-py {redis.__version__}: {number} rounds, the longest of {longest:.2f} s")
 
 
+def pop_for_ever():
+    client = redis.Redis(port=int(PORT))
+    while True:
+        if job := client.brpop("jobs", timeout=1):
+            client.rpush("done:brpop", job[1])
+
+
 def queues():
+    for _ in range(3):
+        threading.Thread(target=pop_for_ever, daemon=True).start()
     client = redis.Redis(port=int(PORT))
     place = dict(cwd=Path(__file__).parent, env={**os.environ, "PROXY_PORT": PORT}, stdout=subprocess.DEVNULL)
-    lines = ["celery -A libraries worker --concurrency 2", f"rq.cli worker --quiet --url {URL} first second"]
+    lines = ["celery -A behind_proxy worker --concurrency 2", f"rq.cli worker --quiet --url {URL} first second"]
     workers = [subprocess.Popen([sys.executable, "-m", *line.split()], **place) for line in lines]
 
     def add(number):
         task.delay("celery", number)
-        Queue("second", connection=client).enqueue("libraries.note", "rq", number)
+        Queue("second", connection=client).enqueue("behind_proxy.note", "rq", number)
+        client.lpush("jobs", number)
 
     def wait_until_done(count):
         end = time.monotonic() + 120
-        while min(client.llen("done:celery"), client.llen("done:rq")) < count and time.monotonic() < end:
+        while min(client.llen(f"done:{queue}") for queue in QUEUES) < count and time.monotonic() < end:
             assert all(worker.poll() is None for worker in workers), "a worker has quit"
             time.sleep(0.1)
 
@@ -72,11 +83,11 @@ def queues():
         for worker in workers:
             worker.terminate()
             worker.wait()
-    for queue in ("celery", "rq"):
+    for queue in QUEUES:
         done = sorted(map(int, client.lrange(f"done:{queue}", 0, -1)))
         assert done == list(range(number + 1)), f"{queue} has done {len(done)} of {number + 1} jobs"
         print(f"{queue}: {len(done)} jobs")
 
 
 if __name__ == "__main__":
-    {"counters": counters, "queues": queues}[sys.argv[2]]()
+    {"counters": counters, "queues": queues}[sys.argv[1]]()

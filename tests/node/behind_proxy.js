@@ -1,4 +1,4 @@
-// ioredis and node-redis with their default settings, for libraries.rs: libraries.js PORT
+// ioredis and node-redis with their default settings, for proxy/libraries.rs: behind_proxy.js PORT
 
 const assert = require("node:assert/strict");
 const { setTimeout: sleep } = require("node:timers/promises");
@@ -23,6 +23,16 @@ async function count(name, client, valuesOf) {
   console.log(`${name}: ${rounds} rounds, the longest of ${(longest / 1000).toFixed(2)} s`);
 }
 
+/** ioredis sends a script's text once on each connection, and from then on only its hash. */
+async function countByScript(client) {
+  client.defineCommand("count", { numberOfKeys: 1, lua: "return redis.call('INCR', KEYS[1])" });
+  for (let round = 1; !isOver; round++) {
+    const replies = await client.multi().incr("script:a").count("script:b").exec();
+    assert.deepEqual(replies.flat(), [null, round, null, round]);
+    await sleep(10);
+  }
+}
+
 async function main() {
   const port = Number(process.argv[2]);
   const [ioredis, nodeRedis] = [new Redis(port), await createClient({ socket: { port } }).connect()];
@@ -30,6 +40,7 @@ async function main() {
   console.log("ready");
   await Promise.all([
     count("ioredis", ioredis, (replies) => replies.map(([, value]) => value)),
+    countByScript(ioredis),
     count("node-redis", nodeRedis, (replies) => replies),
   ]);
   ioredis.disconnect();
