@@ -75,6 +75,9 @@ enum Verb {
     /// Run the round of `bench clients` whose folder is the working directory.
     #[command(name = crate::bench::clients::round::VERB, hide = true)]
     RunClientsRound,
+    /// Run the series of `bench proxy-faults` whose folder is the working directory.
+    #[command(name = crate::bench::clients::series::VERB, hide = true)]
+    RunProxyFaults,
     /// Be the application that `bench clients` runs with the Rust crate.
     #[command(name = redis_rs::VERB, hide = true)]
     RunClient { args: Vec<String> },
@@ -100,6 +103,12 @@ enum BenchVerb {
     ///
     /// All libraries write during the same failover. One that is not installed is named and left out.
     Clients(cli::bench_clients::ClientsArgs),
+    /// The processor time that redoubt-proxy takes, beside HAProxy, and what it costs the master.
+    Proxy(cli::bench_proxy::CostArgs),
+    /// What client libraries with their default settings notice of faults behind redoubt-proxy.
+    ///
+    /// Exit status: 1 if a library has seen an error or a wrong count, or if the lab failed.
+    ProxyFaults(cli::bench_proxy::FaultsArgs),
     /// What the deployment of `redoubtctl init` serves, beside systems that replicate asynchronously.
     ///
     /// All run with the same files, as far as they know the directives: TLS, passwords and append-only files.
@@ -144,6 +153,8 @@ impl Verb {
             Verb::Bench(
                 BenchVerb::Throughput(_)
                 | BenchVerb::Durable(_)
+                | BenchVerb::Proxy(_)
+                | BenchVerb::ProxyFaults(_)
                 | BenchVerb::Scale(_)
                 | BenchVerb::Groups(_)
                 | BenchVerb::Standby(_)
@@ -223,6 +234,9 @@ async fn dispatch(verb: Verb) -> Result<()> {
         Verb::Bench(BenchVerb::Scale(args)) => cli::bench_scale::run(args).await,
         Verb::Bench(BenchVerb::Groups(args)) => cli::bench_groups::run(args).await,
         Verb::Bench(BenchVerb::Standby(args)) => cli::bench_standby::run(args).await,
+        Verb::Bench(BenchVerb::Proxy(args)) => cli::bench_proxy::cost(args).await,
+        Verb::Bench(BenchVerb::ProxyFaults(args)) => cli::bench_proxy::faults(args).await,
+        Verb::RunProxyFaults => crate::bench::clients::series::serve().await,
         Verb::RunStandby => crate::bench::standby::serve().await,
         Verb::Compare(args) => cli::compare::run(args).await,
         Verb::Figures(args) => cli::figures::run(args).await,

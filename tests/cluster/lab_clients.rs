@@ -1,4 +1,4 @@
-//! `redoubt-lab bench clients`, with the libraries that tests/setup installs.
+//! `redoubt-lab bench clients` and the benchmarks of the proxy, with the libraries that tests/setup installs.
 
 use serde_json::Value;
 
@@ -56,4 +56,26 @@ fn with_netns_with_python_and_with_node_js_libraries_leave_a_host_that_is_cut_of
 fn loses_nothing_and_resumes_as_recommended(series: &Value) {
     assert_eq!(series["rounds"][0]["lost"], 0, "{series}");
     assert!(series["settings"] == "installed" || series["rounds"][0]["outage_ms"].is_number(), "{series}");
+}
+
+#[test]
+fn with_netns_with_python_and_with_node_js_libraries_see_only_pauses_behind_the_proxy() {
+    let scratch = crate::scratch();
+    scratch.subdir("run").unwrap();
+    let line = "bench proxy-faults --library redis-py,ioredis,node-redis,redis-rs --faults 4 --json run/results.json";
+    let series: Value = results(&scratch, line);
+    let counts = ["libraries", "pauses_ms"].map(|name| series[name].as_array().unwrap().len());
+    assert!(counts == [4, 4] && series["closed"] == 0, "{series}");
+}
+
+#[test]
+fn with_haproxy_both_proxies_are_measured_under_every_load() {
+    let scratch = crate::scratch();
+    scratch.subdir("run").unwrap();
+    let samples: Vec<Value> =
+        results(&scratch, "bench proxy --rounds 1 --duration-ms 20 --json run/results.json");
+    assert_eq!(samples.len(), 8, "{samples:?}");
+    for sample in &samples {
+        assert!([2, 3].iter().all(|route| sample["costs"][route]["proxy"].as_f64() > Some(0.0)), "{sample}");
+    }
 }

@@ -10,6 +10,7 @@ pub mod failover;
 pub mod groups;
 mod loaded;
 pub mod memory;
+pub mod proxy;
 pub mod requests;
 pub mod saves;
 pub mod scale;

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use clap::builder::PossibleValuesParser;
 use clap::{Args, ValueEnum};
 use redoubt_harness::cluster::Shape;
 use redoubt_harness::compare::scenario::Clients;
@@ -10,16 +9,14 @@ use redoubt_harness::fault::Fault;
 use redoubt_harness::traffic::Kind;
 use redoubt_harness::{LabError, Result};
 
-use super::common::{DeploymentArgs, KeysArgs, Mode, RepeatArgs, count, save};
-use crate::bench::clients::libraries::LIBRARIES;
+use super::common::{DeploymentArgs, KeysArgs, LibrariesArgs, Mode, RepeatArgs, count, save};
 use crate::bench::clients::{self, Options, Setup};
 
 #[derive(Args, Debug)]
 #[command(mut_arg("keys", |keys| keys.requires("init")))]
 pub struct ClientsArgs {
-    /// Only these libraries, separated by commas [default: all that are installed]
-    #[arg(long, value_name = "NAME", value_delimiter = ',', value_parser = PossibleValuesParser::new(LIBRARIES.iter().map(|library| library.name)))]
-    library: Vec<String>,
+    #[command(flatten)]
+    libraries: LibrariesArgs,
     /// Only this way of staying up [default: both]
     #[arg(long, value_enum)]
     mode: Option<Mode>,
@@ -111,9 +108,8 @@ pub async fn run(args: ClientsArgs) -> Result<()> {
             vec![Setup::Sentinel(shape), Setup::Cluster(cluster)]
         }
     };
-    let is_chosen = |name| args.library.is_empty() || args.library.iter().any(|chosen| chosen == name);
     let options = Options {
-        libraries: LIBRARIES.iter().filter(|library| is_chosen(library.name)).collect(),
+        libraries: args.libraries.chosen(),
         setups,
         faults: args.fault.faults(),
         rounds: args.repeat.rounds,

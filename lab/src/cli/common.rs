@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use clap::builder::RangedU64ValueParser;
+use clap::builder::{PossibleValuesParser, RangedU64ValueParser};
 use redoubt_harness::binaries::Binaries;
 pub use redoubt_harness::cli::args::{DeploymentArgs, InitArgs, LoadArgs, count, one_of};
 use redoubt_harness::compare::System;
@@ -14,6 +14,7 @@ use redoubt_harness::peers::{self, Contestant};
 use redoubt_harness::{LabError, Result};
 
 use super::compare::demand_distinct_names;
+use crate::bench::clients::libraries::{LIBRARIES, Library};
 
 #[derive(Args, Debug)]
 pub struct SystemsArgs {
@@ -54,6 +55,20 @@ impl KeysArgs {
     pub fn apply(&self, scenario: &mut Scenario) {
         scenario.dataset.keys = self.keys;
         scenario.recovery_ms += self.keys / 50;
+    }
+}
+
+#[derive(Args, Debug)]
+pub struct LibrariesArgs {
+    /// Only these libraries, separated by commas [default: all that are installed]
+    #[arg(long, value_name = "NAME", value_delimiter = ',', value_parser = PossibleValuesParser::new(LIBRARIES.iter().map(|library| library.name)))]
+    library: Vec<String>,
+}
+
+impl LibrariesArgs {
+    pub fn chosen(&self) -> Vec<&'static Library> {
+        let is_chosen = |name| self.library.is_empty() || self.library.iter().any(|chosen| chosen == name);
+        LIBRARIES.iter().filter(|library| is_chosen(library.name)).collect()
     }
 }
 

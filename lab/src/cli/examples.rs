@@ -40,6 +40,8 @@ const EXAMPLES: &[(&str, &str, &str)] = &[
     ("bench durable", "Compare on disks whose syncs take 1 ms longer", "--peers --sync-ms 1"),
     ("bench throughput", "Compare with the installed Redis and Valkey", "--peers"),
     ("bench failover", "Kill masters that hold a million keys", "--init --fault sigkill --keys 1000000"),
+    ("bench proxy", "Measure with longer turns", "--duration-ms 3000"),
+    ("bench proxy-faults", "Put your library through 50 faults", "--library ioredis --faults 50"),
     ("bench undo", "Measure with a failover of each shard every week", "--failover-days 7 --rounds 3"),
     ("bench archive", "Measure with ten million keys", "--keys 10000000 --rounds 3"),
     ("bench standby", "Measure a cluster whose standby is 20 ms away", "--mode cluster --round-trip-ms 20"),

@@ -27,6 +27,23 @@ const METHODS: &[(&str, &str)] = &[
          out. For --vip and for --fault cut, the hosts are network namespaces that the lab makes.",
     ),
     (
+        "bench proxy",
+        "One deployment of `redoubtctl init` gets each load in turns: directly, directly beside 200 idle sessions, through \
+         HAProxy, and through redoubt-proxy. Both proxies have one thread, plain connections from the clients, and TLS to the \
+         master. The figures are processor time for one request, without that of handshakes. Each ratio is the median of the \
+         rounds' ratios. The nodes rewrite no append-only file, so each round takes up to 2 GB of the disk. Needs haproxy.",
+    ),
+    (
+        "bench proxy-faults",
+        "The hosts of `redoubtctl init` are network namespaces that the lab makes. Each library has only the proxy's address \
+         and the login. It sends an INCR and a transaction of two more, checks the counts, and pauses for 10 ms. In a \
+         partition the master's host loses the other hosts, and the proxy still reaches it. A pause is the longest time \
+         between two such rounds. The servers' pause is that of a client which tries all nodes every 10 ms, and each \
+         library's row says by how much its own was longer.\n\n\
+         A driver of your own gets the arguments `proxy KEY 0 HOST:PORT`, and the password of the user application in the \
+         file `password`. It counts in KEY, KEY:a and KEY:b, and prints `ok NUMBER UNIX_TIME` or `error TEXT` for each round.",
+    ),
+    (
         "bench archive",
         "The deployment of `redoubtctl init` gets SETs of 100 bytes, in turns without an archive and with a new one in a \
          folder. The master's times leave out its daily snapshot, and it rewrites no append-only file meanwhile. \

@@ -6,6 +6,7 @@ pub mod bench_durable;
 pub mod bench_failover;
 pub mod bench_groups;
 pub mod bench_memory;
+pub mod bench_proxy;
 pub mod bench_saves;
 pub mod bench_scale;
 pub mod bench_speed;

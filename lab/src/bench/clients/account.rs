@@ -14,6 +14,13 @@ pub fn now_s() -> f64 {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs_f64()
 }
 
+/// The longest gap between two of these ascending times that reaches into a period, in whole milliseconds.
+pub fn longest_gap_ms(times_s: &[f64], from_s: f64, to_s: f64) -> f64 {
+    let first = times_s.partition_point(|at_s| *at_s <= from_s).saturating_sub(1);
+    let pairs = times_s[first..].windows(2).take_while(|pair| pair[0] < to_s);
+    (pairs.map(|pair| pair[1] - pair[0]).fold(0.0, f64::max) * 1e3).round()
+}
+
 /// The effects of one failover on one client.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Noticed {
@@ -32,7 +39,7 @@ pub struct Noticed {
 pub struct Account {
     /// The number and the time of each acknowledged write.
     acknowledged: Vec<(u64, f64)>,
-    errors: usize,
+    pub errors: usize,
 }
 
 impl Account {
@@ -54,13 +61,17 @@ impl Account {
         self.acknowledged.iter().filter(|(_, at_s)| *at_s > moment_s).count() >= STEADY
     }
 
+    /// The times of the acknowledged writes.
+    pub fn times_s(&self) -> Vec<f64> {
+        self.acknowledged.iter().map(|(_, at_s)| *at_s).collect()
+    }
+
     /// Computes the client's figures, given the list that the new master holds.
     pub fn noticed(&self, fault_s: f64, stored: &[u64]) -> Noticed {
-        let pairs = self.acknowledged.windows(2).filter(|pair| pair[1].1 > fault_s);
-        let longest_s = pairs.map(|pair| pair[1].1 - pair[0].1).fold(0.0, f64::max);
+        let longest_ms = longest_gap_ms(&self.times_s(), fault_s, f64::INFINITY);
         let distinct: HashSet<_> = stored.iter().collect();
         Noticed {
-            outage_ms: self.works_after(fault_s).then_some((longest_s * 1e3).round()),
+            outage_ms: self.works_after(fault_s).then_some(longest_ms),
             errors: self.errors,
             lost: self.acknowledged.iter().filter(|(number, _)| !distinct.contains(number)).count(),
             doubled: stored.len() - distinct.len(),

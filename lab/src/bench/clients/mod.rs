@@ -13,11 +13,17 @@
 //! ok 17 1767225600.125
 //! error Connection refused
 //! ```
+//!
+//! The variant `proxy` is for [`series`]. It has the library's defaults and the login, without TLS. Its write is an INCR of KEY, and then
+//! a transaction with INCRs of `KEY:a` and `KEY:b`. Each has to answer the write's number.
 
 mod account;
+mod application;
+mod isolation;
 pub mod libraries;
 pub mod redis_rs;
 pub mod round;
+pub mod series;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -137,7 +143,7 @@ pub struct LibraryRounds {
 /// Runs all rounds, with progress on stderr.
 pub async fn run(options: &Options) -> Result<Vec<LibraryRounds>> {
     let scratch = Scratch::new(false)?;
-    let drivers = &prepare(options, &scratch)?;
+    let drivers = &prepare(&options.libraries, &scratch)?;
     let mut plan = Vec::new();
     for (index, setup) in options.setups.iter().enumerate() {
         if drivers.iter().any(|driver| setup.suits(driver.library)) {
@@ -181,9 +187,9 @@ pub async fn run(options: &Options) -> Result<Vec<LibraryRounds>> {
     Ok(series.collect())
 }
 
-fn prepare(options: &Options, scratch: &Scratch) -> Result<Vec<Driver>> {
+fn prepare(libraries: &[&'static Library], scratch: &Scratch) -> Result<Vec<Driver>> {
     let mut drivers = Vec::new();
-    for library in &options.libraries {
+    for library in libraries {
         match library.prepare(&scratch.subdir(library.name)?) {
             Ok(driver) => {
                 eprintln!("found {} {}", library.name, driver.version);

@@ -19,6 +19,9 @@ pub async fn run(args: &[String]) -> RedisResult<()> {
         println!("{}", version().unwrap_or("?"));
         return Ok(());
     };
+    if variant == "proxy" {
+        return through_proxy(&addresses[0], key).await;
+    }
     let urls = addresses.iter().map(|address| format!("redis://{address}/")).collect();
     let timeout = Duration::from_millis(timeout_ms.parse().map_err(std::io::Error::other)?);
     let timeout = variant.ends_with("recommended").then_some(timeout);
@@ -33,6 +36,22 @@ pub async fn run(args: &[String]) -> RedisResult<()> {
 fn version() -> Option<&'static str> {
     let (_, rest) = include_str!("../../../../Cargo.lock").split_once("name = \"redis\"\nversion = \"")?;
     rest.split('"').next()
+}
+
+async fn through_proxy(address: &str, key: &str) -> RedisResult<()> {
+    let url = format!("redis://application:{}@{address}/", std::fs::read_to_string("password")?.trim());
+    let mut connection = redis::Client::open(url)?.get_multiplexed_async_connection().await?;
+    let mut transaction = redis::pipe();
+    transaction.atomic().incr(format!("{key}:a"), 1).incr(format!("{key}:b"), 1);
+    repeat(async |number| {
+        let count: u64 = connection.incr(key, 1).await?;
+        let (a, b): (u64, u64) = transaction.query_async(&mut connection).await?;
+        if [count, a, b] == [number; 3] {
+            return Ok(());
+        }
+        Err(std::io::Error::other(format!("write {number} has counted {count} {a} {b}")).into())
+    })
+    .await
 }
 
 async fn through_sentinels(urls: Vec<String>, key: &str, timeout: Option<Duration>) -> RedisResult<()> {

@@ -1,78 +1,39 @@
 //! One failover of a fresh deployment, with all drivers writing to the master that fails.
 
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
 use redoubt_harness::client::Role;
 use redoubt_harness::cluster::{Cluster, LIMIT, key_in};
 use redoubt_harness::compare::init::OUTPUT;
 use redoubt_harness::compare::round::Order;
-use redoubt_harness::compare::runner;
 use redoubt_harness::compare::stage::Stage;
 use redoubt_harness::deployment::Deployment;
 use redoubt_harness::error::{LabError, Result};
 use redoubt_harness::fault::Fault;
-use redoubt_harness::json::read_json;
-use redoubt_harness::json::write_json;
-use redoubt_harness::process::{Process, describe};
 use redoubt_harness::scratch::Scratch;
 use redoubt_harness::server::Server;
 use redoubt_harness::wait;
 use serde::{Deserialize, Serialize};
 
-use super::account::{Account, Noticed, now_s};
+use super::account::{Noticed, now_s};
+use super::application::{Application, Launch, until_all_work};
 use super::libraries::{Driver, complaint, link_node_modules};
-use super::{Options, Settings, Setup};
-
-/// The interval between reads of the drivers' output. Drivers record their own times, so it affects no figure.
-const READ_INTERVAL: Duration = Duration::from_millis(200);
+use super::{Options, Settings, Setup, isolation};
 
 /// The hidden subcommand that runs a round in namespaces of its own, from the files in its working directory.
 pub const VERB: &str = "run-clients-round";
-const PLAN_FILE: &str = "plan.json";
-const OUTCOMES_FILE: &str = "outcomes.json";
-const LOG_FILE: &str = "lab.log";
 /// How long such a round may take, besides the patience for its clients.
 const ROUND_LIMIT: Duration = Duration::from_secs(3_600);
 
 /// The drivers that a round starts, its fault, and the time for which it waits for them.
 #[derive(Serialize, Deserialize)]
 struct Plan {
-    launches: Vec<Launch>,
+    /// Each with the index of its driver, and its settings.
+    launches: Vec<(usize, Settings, Launch)>,
     fault: Fault,
     timeout: Duration,
-}
-
-/// One driver with one kind of settings.
-#[derive(Clone, Serialize, Deserialize)]
-struct Launch {
-    driver: usize,
-    settings: Settings,
-    /// The library and the mode, for messages.
-    title: String,
-    key: String,
-    log: String,
-    program: PathBuf,
-    /// All arguments but the addresses.
-    args: Vec<String>,
-}
-
-/// A running driver.
-struct Application {
-    launch: Launch,
-    log: PathBuf,
-    process: Process,
-}
-
-impl Application {
-    fn output(&self) -> String {
-        String::from_utf8_lossy(&std::fs::read(&self.log).unwrap_or_default()).into_owned()
-    }
-
-    fn account(&self) -> Account {
-        Account::read(&self.output())
-    }
 }
 
 /// A client driver's index, its settings, and its figures for the failover.
@@ -120,7 +81,7 @@ pub(super) async fn run(
             // Node.js also looks in the folders above an application's own.
             link_node_modules(scratch.path())?;
             if order.has_hosts() {
-                plan.run_isolated(&order, scratch.path()).await
+                isolation::run(VERB, &plan, &order, scratch.path(), ROUND_LIMIT + plan.timeout).await
             } else {
                 plan.run_on_stage(&order, scratch.path()).await
             }
@@ -130,12 +91,10 @@ pub(super) async fn run(
 
 /// Runs the round whose folder is the working directory.
 pub async fn serve() -> Result<()> {
-    let folder = std::env::current_dir().map_err(LabError::io("cannot find the round's folder"))?;
-    let (plan, order): (Plan, Order) = read_json(&folder.join(PLAN_FILE))?;
-    write_json(&folder.join(OUTCOMES_FILE), &plan.run_on_stage(&order, &folder).await?)
+    isolation::serve(async |plan: Plan, order, folder| plan.run_on_stage(order, folder).await).await
 }
 
-fn launches(drivers: &[Driver], setup: &Setup) -> Vec<Launch> {
+fn launches(drivers: &[Driver], setup: &Setup) -> Vec<(usize, Settings, Launch)> {
     let (tag, mode, mut all) = (key_in(0), setup.mode(), Vec::new());
     for (index, driver) in drivers.iter().enumerate().filter(|(_, driver)| setup.suits(driver.library)) {
         for settings in Settings::BOTH {
@@ -143,43 +102,24 @@ fn launches(drivers: &[Driver], setup: &Setup) -> Vec<Launch> {
             let has_file = setup.has_login() && settings == Settings::Recommended && mode != "vip";
             let variant = format!("{mode}-{}", if has_file { "init" } else { settings.name() });
             let key = format!("{{{tag}}}{name}");
-            all.push(Launch {
-                driver: index,
+            all.push((
+                index,
                 settings,
-                title: format!("{} in {mode} mode", driver.library.name),
-                args: [&driver.args[..], &[variant, key.clone(), setup.timeout_ms().to_string()]].concat(),
-                key,
-                log: name + ".log",
-                program: driver.program.clone(),
-            });
+                Launch {
+                    title: format!("{} in {mode} mode", driver.library.name),
+                    args: [&driver.args[..], &[variant, key.clone(), setup.timeout_ms().to_string()]]
+                        .concat(),
+                    key,
+                    log: name + ".log",
+                    program: driver.program.clone(),
+                },
+            ));
         }
     }
     all
 }
 
 impl Plan {
-    async fn run_isolated(&self, order: &Order, folder: &Path) -> Result<Vec<Outcome>> {
-        write_json(&folder.join(PLAN_FILE), &(self, order))?;
-        let lab = std::env::current_exe().map_err(LabError::io("cannot find the lab's own executable"))?;
-        let log = folder.join(LOG_FILE);
-        let mut round = runner::prepare(&[order])?.spawn(&lab, &[VERB.into()], None, folder, &log)?;
-        let status = wait::calmly_until("a round ends", ROUND_LIMIT + self.timeout, async || {
-            round.exit_status()?.ok_or_else(|| LabError::Other("it still runs".into()))
-        })
-        .await?;
-        let said = std::fs::read_to_string(&log).unwrap_or_default();
-        let (notes, error) = said.split_once("redoubt-lab: ").unwrap_or((&said, ""));
-        eprint!("{notes}");
-        if !status.success() {
-            return Err(LabError::Other(format!(
-                "a round ended with {}: {}",
-                describe(status),
-                error.trim()
-            )));
-        }
-        read_json(&folder.join(OUTCOMES_FILE))
-    }
-
     async fn run_on_stage(&self, order: &Order, folder: &Path) -> Result<Vec<Outcome>> {
         let mut stage = Stage::start(order, folder).await?;
         let applications = self.start(&stage.entrances(), &folder.join(OUTPUT).join("application")).await?;
@@ -198,12 +138,8 @@ impl Plan {
     /// Starts the client drivers, and returns those that succeed in writing.
     async fn start(&self, seeds: &[SocketAddr], dir: &Path) -> Result<Vec<Application>> {
         let mut applications = Vec::new();
-        for launch in self.launches.iter().cloned() {
-            let args =
-                Vec::from_iter(launch.args.iter().cloned().chain(seeds.iter().map(SocketAddr::to_string)));
-            let log = dir.join(&launch.log);
-            let process = Process::spawn(&launch.program, &args, None, dir, &log)?;
-            applications.push(Application { launch, log, process });
+        for (.., launch) in &self.launches {
+            applications.push(Application::start(launch.clone(), seeds, dir)?);
         }
         // All drivers load their libraries at once, which takes some of them a second of processor time.
         until_all_work(&mut applications, 0.0, 3 * LIMIT).await;
@@ -239,26 +175,15 @@ impl Plan {
         })
         .await?;
         let mut outcomes = Vec::new();
-        for application in &applications {
-            let Launch { driver, settings, key, .. } = &application.launch;
+        for (driver, settings, Launch { key, .. }) in &self.launches {
+            let Some(application) = applications.iter().find(|running| running.launch.key == *key) else {
+                continue;
+            };
             let read = async || nodes[successor].ask::<Vec<u64>>(&["LRANGE", key, "0", "-1"]).await;
             let stored = wait::until("the new master serves", LIMIT, read).await?;
             outcomes.push((*driver, *settings, application.account().noticed(fault_s, &stored)));
         }
         Ok(outcomes)
-    }
-}
-
-/// Waits, for `limit` at most, until each application has either written after `moment_s` or exited.
-async fn until_all_work(applications: &mut [Application], moment_s: f64, limit: Duration) {
-    let deadline = tokio::time::Instant::now() + limit;
-    for application in applications {
-        while !application.account().works_after(moment_s)
-            && matches!(application.process.exit_status(), Ok(None))
-            && tokio::time::Instant::now() < deadline
-        {
-            tokio::time::sleep(READ_INTERVAL).await;
-        }
     }
 }
 

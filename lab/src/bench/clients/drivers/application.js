@@ -1,5 +1,6 @@
 // The loop that the drivers for Node.js share. Each of `variants` connects, and returns a function that writes.
 
+const assert = require("node:assert/strict");
 const fs = require("node:fs");
 const { setTimeout: pause } = require("node:timers/promises");
 
@@ -17,7 +18,8 @@ module.exports = async (library, variants) => {
   setInterval(() => {}, 1000);
   for (let number = 1; ; number++) {
     try {
-      await write(key, String(number));
+      const counts = await write(key, String(number));
+      if (variant === "proxy") assert.deepEqual(counts, [number, number, number]);
       console.log(`ok ${number} ${Date.now() / 1000}`);
     } catch (error) {
       console.log(`error ${error}`);

@@ -9,6 +9,14 @@ function writer(client) {
 
 require("./application.js")("ioredis", {
   init: () => writer(require(`${process.cwd()}/ioredis.js`).connect()),
+  proxy: ([address], { login }) => {
+    const client = new Redis({ ...address, ...login }).on("error", (error) => console.log(`error ${error}`));
+    return async (key) => {
+      const count = await client.incr(key);
+      const replies = await client.multi().incr(`${key}:a`).incr(`${key}:b`).exec();
+      return [count, ...replies.map(([, value]) => value)];
+    };
+  },
   "sentinel-installed": (addresses, { login, tls }) => {
     const client = new Redis({
       name: "mymaster",

@@ -11,6 +11,11 @@ const access = ({ login, tls }) => (tls ? { ...login, socket: { tls: true, ...tl
 
 require("./application.js")("redis", {
   init: () => writer(require(`${process.cwd()}/node_redis.js`).create()),
+  proxy: async ([socket], { login }) => {
+    const client = createClient({ ...login, socket }).on("error", (error) => console.log(`error ${error}`));
+    await client.connect();
+    return async (key) => [await client.incr(key), ...(await client.multi().incr(`${key}:a`).incr(`${key}:b`).exec())];
+  },
   "sentinel-installed": (addresses, given) => {
     const options = { sentinelClientOptions: access(given), nodeClientOptions: access(given) };
     return writer(createSentinel({ name: "mymaster", sentinelRootNodes: addresses, ...options }));

@@ -22,6 +22,13 @@ function server(string $address, float $timeout, array $context): Redis
     return $client;
 }
 
+function proxy(string $address, array $login): Redis
+{
+    $client = server($address, 0, []);
+    $client->auth($login);
+    return $client;
+}
+
 function master(array $addresses, float $timeout, array $context): Redis
 {
     foreach ($addresses as $address) {
@@ -46,6 +53,7 @@ for ($number = 1; ; $number++) {
     try {
         // A timeout of 0 is the library's default.
         $client ??= match ($variant) {
+            'proxy' => proxy($addresses[0], $context['auth']),
             'sentinel-init', 'cluster-init' => redoubt_connect(),
             'sentinel-installed' => master($addresses, 0, $context),
             'sentinel-recommended' => master($addresses, $timeout_ms / 1000, $context),
@@ -54,7 +62,12 @@ for ($number = 1; ; $number++) {
             'cluster-installed' => cluster($addresses, 0, $context),
             'cluster-recommended' => cluster($addresses, $timeout_ms / 1000, $context),
         };
-        $client->rPush($key, $number) or throw new RedisException((string) $client->getLastError());
+        if ($variant == 'proxy') {
+            $counts = [$client->incr($key), $client->multi()->incr("$key:a")->incr("$key:b")->exec()];
+            $counts === [$number, [$number, $number]] or throw new RedisException('counted ' . json_encode($counts));
+        } else {
+            $client->rPush($key, $number) or throw new RedisException((string) $client->getLastError());
+        }
         printf("ok %d %.6F\n", $number, microtime(true));
     } catch (RedisException | RedisClusterException $error) {
         echo "error {$error->getMessage()}\n";

@@ -16,7 +16,11 @@ my ($variant, $key, $timeout_ms, @addresses) = @ARGV;
 my $timeout = $timeout_ms / 1000;
 
 my $client;
-if ($variant eq 'sentinel-installed') {
+if ($variant eq 'proxy') {
+    open my $file, '<', 'password' or die "password: $!";
+    chomp(my $password = <$file>);
+    $client = Redis->new(server => $addresses[0], on_connect => sub { $_[0]->auth('application', $password) });
+} elsif ($variant eq 'sentinel-installed') {
     $client = Redis->new(sentinels => \@addresses, service => 'mymaster');
 } else {
     $client = Redis->new(
@@ -26,8 +30,17 @@ if ($variant eq 'sentinel-installed') {
     );
 }
 
+sub count {
+    my ($number) = @_;
+    my $count = $client->incr($key);
+    $client->multi;
+    $client->incr("$key:$_") for qw(a b);
+    my $counts = join ' ', $count, $client->exec;
+    $counts eq "$number $number $number" or die "write $number has counted $counts";
+}
+
 for (my $number = 1; ; $number++) {
-    if (eval { $client->rpush($key, $number) }) {
+    if (eval { $variant eq 'proxy' ? count($number) : $client->rpush($key, $number) }) {
         say "ok $number ", time;
     } else {
         say "error $@";

@@ -19,7 +19,9 @@ if Path("password").exists():
     password = Path("password").read_text().strip()
     login = dict(username="application", password=password, ssl=True, ssl_ca_certs="ca.crt")
 
-if variant.endswith("init"):
+if variant == "proxy":
+    client = redis.Redis(*addresses[0], username="application", password=password)
+elif variant.endswith("init"):
     client = runpy.run_path("redis_py.py")["connect"]()
 elif variant == "sentinel-installed":
     client = redis.Sentinel(addresses, sentinel_kwargs=login).master_for("mymaster", **login)
@@ -40,9 +42,17 @@ else:
     else:
         client = redis.RedisCluster(startup_nodes=nodes, **quick)
 
+
+def count(key, number):
+    counts = [client.incr(key), *client.pipeline().incr(f"{key}:a").incr(f"{key}:b").execute()]
+    if counts != [number] * 3:
+        raise redis.RedisError(f"write {number} has counted {counts}")
+
+
+write = count if variant == "proxy" else client.rpush
 for number in itertools.count(1):
     try:
-        client.rpush(key, number)
+        write(key, number)
         print("ok", number, time.time(), flush=True)
     except (redis.RedisError, redis.exceptions.RedisClusterException) as error:
         print("error", repr(error), flush=True)

@@ -16,6 +16,8 @@ tls = login.empty? ? {} : { ssl: true, ssl_params: { ca_file: "ca.crt" } }
 require "./redis_rb" if variant.end_with?("init")
 
 case variant
+when "proxy"
+  client = Redis.new(**addresses.first, **login)
 when "sentinel-init"
   client = RedoubtRedis.connect
 when "cluster-init"
@@ -37,7 +39,12 @@ end
 
 1.step do |number|
   begin
-    (client ||= connect.call).rpush(key, number)
+    if variant == "proxy"
+      counts = [client.incr(key), *client.multi { |queue| ["a", "b"].each { |name| queue.incr("#{key}:#{name}") } }]
+      raise Redis::BaseError, "write #{number} has counted #{counts}" if counts != [number] * 3
+    else
+      (client ||= connect.call).rpush(key, number)
+    end
     puts "ok #{number} #{Time.now.to_f}"
   rescue Redis::BaseError, OpenSSL::SSL::SSLError, SystemCallError => e
     puts "error #{e.message}"
