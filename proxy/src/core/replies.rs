@@ -96,8 +96,9 @@ impl Client {
             return;
         }
         match self.link {
-            Link::Greeting(_) => self.take_own_reply(now_ms, frame),
+            // A greeting gets this too, since its verdict waits for the set.
             _ if frame.starts_with(b"-UNCOMMITTED The command") => self.break_link(now_ms),
+            Link::Greeting(_) => self.take_own_reply(now_ms, frame),
             Link::Draining { .. } => self.drain(now_ms, frame),
             _ if is_refusal(frame) => {
                 self.link = Link::Draining { seen: self.head, until_ms: self.end_of_grace(now_ms) };

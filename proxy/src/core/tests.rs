@@ -188,6 +188,18 @@ fn the_wait_for_a_master_ends_with_an_error_only_if_nothing_has_run() {
 }
 
 #[test]
+fn a_master_that_loses_its_set_amid_the_greeting_is_asked_again() {
+    const UNCOMMITTED: &str = "-UNCOMMITTED The command was executed\r\n";
+    for replies in [UNCOMMITTED.into(), format!("+OK\r\n{MASTER}{UNCOMMITTED}")] {
+        let mut bench = Bench::new();
+        bench.send("AUTH secret, INCR n").node("+OK\r\n").node(&opened('a', "doubt", "")).told();
+        bench.input(Input::LinkLost).pass(100).node(&replies).pass(100);
+        bench.node("+OK\r\n").node(&opened('b', "known", ":1\r\n"));
+        assert_eq!((bench.told(), bench.ending), (":1\r\n".into(), None));
+    }
+}
+
+#[test]
 fn a_replica_gets_no_request() {
     let mut bench = Bench::new();
     bench.send("GET k").node("*2\r\n+role\r\n+replica\r\n-ERR unknown command\r\n");

@@ -44,8 +44,9 @@ async fn through_proxy(address: &str, key: &str) -> RedisResult<()> {
     let mut transaction = redis::pipe();
     transaction.atomic().incr(format!("{key}:a"), 1).incr(format!("{key}:b"), 1);
     repeat(async |number| {
-        let count: u64 = connection.incr(key, 1).await?;
-        let (a, b): (u64, u64) = transaction.query_async(&mut connection).await?;
+        // The crate's timeout is shorter than some failovers. Both requests are sent in any case, so that later counts can be checked.
+        let replies = (connection.incr(key, 1).await, transaction.query_async(&mut connection).await);
+        let (count, (a, b)): (u64, (u64, u64)) = (replies.0?, replies.1?);
         if [count, a, b] == [number; 3] {
             return Ok(());
         }

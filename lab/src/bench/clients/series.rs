@@ -168,7 +168,8 @@ impl Plan {
             let has_quit = application.process.exit_status()?.is_some();
             application.process.kill()?;
             let (account, Launch { title, key, .. }) = (application.account(), application.launch);
-            let (master, rounds) = (&stage.nodes()[stage.masters[0]], account.times_s().len() as u64);
+            let (master, rounds) =
+                (&stage.nodes()[stage.masters[0]], (account.times_s().len() + account.errors) as u64);
             let [count, a, b]: [u64; 3] =
                 master.ask(&["MGET", &key, &format!("{key}:a"), &format!("{key}:b")]).await?;
             let is_right = a == b && (rounds..=rounds + 1).contains(&count) && (rounds..=count).contains(&a);
