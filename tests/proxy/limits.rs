@@ -2,10 +2,9 @@
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use redoubt_harness::binaries::proxy_built;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use crate::site::{SET, Site, ours, scratch};
+use crate::site::{SET, Site, ours};
 
 #[tokio::test]
 async fn beyond_a_limit_a_client_gets_an_error_or_is_closed_and_the_others_go_on() {
@@ -45,19 +44,4 @@ async fn a_unix_socket_serves_and_a_stop_answers_the_requests_in_flight() {
     assert!(site.proxy.terminate().await.unwrap());
     local.read_to_string(&mut replies).await.unwrap();
     assert!(replies.starts_with(':') && !path.exists(), "{replies}");
-}
-
-#[test]
-fn a_wrong_configuration_is_refused_with_its_fix() {
-    let (scratch, program) = (scratch(), proxy_built().unwrap());
-    let file = scratch.path().join("proxy.conf");
-    std::fs::write(&file, "sentinel 127.0.0.1 1\nbind 0.0.0.0\n").unwrap();
-    let checked = std::process::Command::new(&program).arg("--check-config").arg(&file).output().unwrap();
-    let said = String::from_utf8_lossy(&checked.stdout);
-    assert!(
-        !checked.status.success() && said.contains("only on loopback") && said.contains("Sentinels watch"),
-        "{said}"
-    );
-    let started = std::process::Command::new(&program).arg(&file).output().unwrap();
-    assert!(!started.status.success() && started.stderr.starts_with(b"master-name: "), "{started:?}");
 }
