@@ -2,6 +2,9 @@
 
 require "sidekiq"
 
+# Sidekiq 6.4 would warn at each job.
+Redis.silence_deprecations = true if defined?(Redis.silence_deprecations)
+
 # Notes that it has run.
 class Note
   include Sidekiq::Worker
