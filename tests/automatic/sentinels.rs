@@ -247,6 +247,25 @@ async fn a_restart_of_everything_with_the_first_files_waits_for_the_last_master_
 }
 
 #[tokio::test]
+async fn a_sentinel_with_a_new_file_does_not_take_an_old_hello_of_its_own_for_that_of_a_peer() {
+    let mut tutorial = Tutorial::protected(&[]).await;
+    let former = say(&tutorial.sentinels[0], "SENTINEL MYID").await;
+    tutorial.renew_file(0);
+    tutorial.revive().await;
+    answers(&tutorial.sentinels[0], "INFO sentinel", "sentinels=3").await;
+    let (own, master) = (tutorial.sentinels[0].port(), tutorial.nodes[0].port());
+    // The epoch of the second hello shows that both have arrived.
+    let peer = (tutorial.sentinels[1].port(), say(&tutorial.sentinels[1], "SENTINEL MYID").await);
+    for (port, id, epoch) in [(own, former, 0), (peer.0, peer.1, 77)] {
+        let hello = format!("127.0.0.1,{port},{id},{epoch},m,127.0.0.1,{master},0");
+        tutorial.nodes[0].ask::<u32>(&["PUBLISH", "__sentinel__:hello", &hello]).await.unwrap();
+    }
+    let has_heard = async || tutorial.sentinels[0].log().contains("+new-epoch 77").then_some(()).ok_or("no");
+    wait::calmly_until("the hellos have arrived", LIMIT, has_heard).await.unwrap();
+    assert!(say(&tutorial.sentinels[0], "INFO sentinel").await.contains("sentinels=3"));
+}
+
+#[tokio::test]
 async fn sentinels_that_were_replaced_at_other_addresses_count_after_the_advised_prune() {
     let mut tutorial = Tutorial::protected(&[]).await;
     let epoch = field(&tutorial.nodes[0], "insync_epoch").await;

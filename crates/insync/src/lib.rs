@@ -119,8 +119,8 @@
 //!   Sentinels end a set without a majority only for SENTINEL FAILOVER. One that merely stops could be cut off with a former master.
 //! - **A master that has lost its folder serves**, since it cannot know of the set. What it acknowledges before a voter reaches it is not
 //!   promised. It is a new copy and knows no epoch, so no member follows it (10), and the writes before are safe.
-//! - **Sentinels that have all lost their files** ask the nodes. A master keeps its last set on its disk, and only a member of that set
-//!   can have replaced it (4). So when all members are back, and none knows of a later record, the fullest copy goes on.
+//! - **Sentinels that have all lost their files** ask the nodes. A master keeps its last set on its disk, and the copies that it has wished
+//!   for. Its successor is one of them, or was chosen when they were in reach (4). So when all are back, and none knows of a later record, the fullest copy goes on.
 //!
 //! # When the promise is given up
 //!

@@ -10,7 +10,7 @@ use rand::seq::SliceRandom;
 use redoubt_history::Event;
 use redoubt_insync::Ending;
 use redoubt_sentinel::core::insync::Record;
-use redoubt_simnode::Persistence;
+use redoubt_simnode::{Chain, Persistence};
 
 use super::brain::Brain;
 use super::checks::Rule;
@@ -26,6 +26,8 @@ use super::world::World;
 pub struct Acts {
     /// The reasons for which the set may end.
     pub(super) reasons: Vec<Ending>,
+    /// The changes that each node held when it was made a master.
+    pub(super) taken_over: Vec<Chain>,
     has_ended_set: bool,
 }
 
@@ -120,6 +122,7 @@ impl World {
         if self.nodes[n].take_over(self.now) {
             self.trace(|w| format!("an operator makes {} a master", w.node_name(n)));
             self.acts.reasons.push(Ending::Takeover);
+            self.acts.taken_over.push(self.nodes[n].holds().changes);
             self.note_end();
             self.carry_out_node(n);
         }

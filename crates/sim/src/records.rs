@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use redoubt_insync::{CopyId, Ending, Order, State};
+use redoubt_insync::{CopyId, Order, State};
 use redoubt_sentinel::core::StateLine;
 use redoubt_sentinel::core::insync::{Record, Seat};
 use redoubt_simnode::{Chain, Data, Exception, Promise};
@@ -77,10 +77,10 @@ impl World {
         let (members, was_member) =
             (self.members(), self.records.newest().is_some_and(|record| record.has(copy)));
         // A replica that an operator has made a master tells of all that it had. It has to keep those writes itself.
-        let was_taken_over = self.acts.reasons.contains(&Ending::Takeover);
         let is_left_to_set = |changes: &Chain| {
             let has_them = |member: &usize| self.nodes[*member].holds().changes.begins_with(changes);
-            was_taken_over || (!was_member && members.iter().any(has_them))
+            self.acts.taken_over.iter().any(|held| held.begins_with(changes))
+                || (!was_member && members.iter().any(has_them))
         };
         if let Err(breach) =
             Promise::check_drop(had, by, masters, self.nodes[n].member().terms().epoch, is_left_to_set)

@@ -155,7 +155,9 @@ impl Core {
         }
         let Some(m) = self.index_by_name(hello.master) else { return };
         // A replica that catches up delivers old hellos. A Sentinel that really returns sends us its hello itself.
-        if !direct && self.masters[m].pruned.iter().any(|id| id == hello.run_id) {
+        // One from our own address is that of our predecessor, which would count as a Sentinel that never votes.
+        let is_pruned = self.masters[m].pruned.iter().any(|id| id == hello.run_id);
+        if !direct && (is_pruned || self.announces(hello.host, hello.port)) {
             return;
         }
         let id = self.masters[m].id;

@@ -13,8 +13,8 @@ impl Member {
         self.membership.terms.settings.is_automatic
     }
 
-    /// The automatic set of the newest record that the node knows, if the node was its master. Sentinels that have lost the record
-    /// go by that.
+    /// The automatic set of the newest record that the node knows, if the node was its master, with the copies that it has wished
+    /// for since. Sentinels that have lost the record go by that.
     pub fn last_set(&self) -> Option<&Set> {
         let (epoch, set) = self.served.as_ref()?;
         (self.is_automatic() && *epoch == self.membership.terms.epoch).then_some(set)

@@ -42,6 +42,11 @@ impl Member {
         if need.wish.is_some() && self.is_serving() && !self.planted.is(Mistake::ForgetsItsWish) {
             self.solitude.ask();
         }
+        if let (Some(wish), Some((_, served)), Role::Serving(_)) = (&need.wish, &mut self.served, &self.role)
+        {
+            // A leader may write that set, and promote its replica, without this master hearing of it.
+            served.0.extend(&wish.set.0);
+        }
         if need.wish.is_none() && !need.needs_successor && !self.is_waiting() {
             self.call = None;
             return;

@@ -1,10 +1,10 @@
 //! A new record for Sentinels that have lost theirs, or most of its seats, as when a container writes its file anew at each start.
 //!
 //! No other majority may be left, so at least as many Sentinels vote as the record had seats, and all that anybody knows. The
-//! nodes take the place of the record: its master knows its set. Only a member of that set can have replaced this master. So if each
-//! member is in reach, and none knows of a later record, the nodes in reach have every acknowledged write that any node has.
+//! nodes take the place of the record: its master knows its set, and the replicas that it has wished for since. No other node takes over
+//! unless one of these does, or hears of it. So if each of them is in reach, and none knows of a later record, the nodes in reach have every acknowledged write that any node has.
 
-use redoubt_insync::{FEWEST_VOTERS, State};
+use redoubt_insync::{CopyId, FEWEST_VOTERS, State};
 
 use super::scene::Node;
 use super::{Plan, Purpose, Scene};
@@ -25,23 +25,30 @@ impl Scene<'_> {
         if !self.has_listened || !has_all_voters {
             return None;
         }
-        let least_epoch = base.map_or(0, |base| base.epoch);
         if nodes.iter().any(|node| node.seen.serves_set()) {
-            self.refound_around_master(least_epoch, nodes)
+            self.refound_around_master(base, nodes)
         } else {
-            self.refound_after_restart(least_epoch, nodes)
+            self.refound_after_restart(base.map_or(0, |base| base.epoch), nodes)
         }
     }
 
     /// The master that still serves stays, and so does its set.
-    fn refound_around_master(&self, least_epoch: u64, nodes: &[Node<'_>]) -> Option<Plan> {
+    fn refound_around_master(&self, base: Option<&Record>, nodes: &[Node<'_>]) -> Option<Plan> {
         let master =
             nodes.iter().find(|node| node.key == self.named && node.seen.status.state == State::Serving)?;
         let status = &master.seen.status;
         let (set, settings) = (status.set.clone()?, status.settings?);
-        let is_undisturbed = set.0.iter().all(|copy| nodes.iter().any(|node| node.copy() == *copy))
+        let is_in_reach = |copy: CopyId| nodes.iter().any(|node| node.copy() == copy);
+        // The leader of the last amendment may have died before it told the master.
+        let is_current = base.is_none_or(|base| {
+            base.epoch <= status.epoch
+                || (base.appointed <= status.epoch
+                    && base.master.copy == status.copy
+                    && base.holders().all(|it| is_in_reach(it.copy)))
+        });
+        let is_undisturbed = set.0.iter().all(|copy| is_in_reach(*copy))
             && nodes.iter().all(|node| node.seen.status.promised <= status.promised);
-        (is_undisturbed && status.epoch >= least_epoch && !settings.serving.is_named())
+        (is_undisturbed && is_current && !settings.serving.is_named())
             .then(|| Plan { set, ..Plan::new(Purpose::Refound, master, settings) })
     }
 
