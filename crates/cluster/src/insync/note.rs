@@ -208,8 +208,14 @@ impl ShardRecord {
 
 impl fmt::Display for ShardRecord {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let slots = list_text(self.slots.ranges().iter().map(|(first, last)| format!("{first}-{last}")));
-        write!(f, "{} {slots} {}", if self.is_first { "first" } else { "later" }, self.set)
+        f.write_str(if self.is_first { "first" } else { "later" })?;
+        // Scattered slots make thousands of ranges in each note, so none of them gets a string of its own.
+        let mut separator = " ";
+        for (first, last) in self.slots.ranges() {
+            write!(f, "{separator}{first}-{last}")?;
+            separator = ",";
+        }
+        write!(f, "{} {}", if self.slots.is_empty() { " -" } else { "" }, self.set)
     }
 }
 
