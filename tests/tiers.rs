@@ -142,9 +142,20 @@ fn inner_ring() -> impl Iterator<Item = (&'static str, &'static str)> {
 fn each_line_of_the_inner_ring_names_a_test() {
     for (program, name) in inner_ring() {
         let (modules, function) = name.rsplit_once("::").unwrap();
-        let file = format!("{}/{program}/{}.rs", env!("CARGO_MANIFEST_DIR"), modules.replace("::", "/"));
-        let source = std::fs::read_to_string(&file).unwrap_or_else(|error| panic!("{file}: {error}"));
-        assert!(source.contains(&format!("fn {function}")), "{file} has no test {function}");
+        let read = |modules: &str| {
+            let path = modules.replace("::", "/");
+            std::fs::read_to_string(format!("{}/{program}/{path}.rs", env!("CARGO_MANIFEST_DIR")))
+        };
+        // The last module may stand in its parent's file, and its tests are then indented.
+        let (source, indent) = match (read(modules), modules.rsplit_once("::")) {
+            (Err(_), Some((parent, inner))) => {
+                (read(parent).ok().filter(|source| source.contains(&format!("\nmod {inner} {{"))), "    ")
+            }
+            (source, _) => (source.ok(), ""),
+        };
+        let source = source.unwrap_or_else(|| panic!("{program} has no module {modules}"));
+        let has_test = |kind| source.contains(&format!("\n{indent}{kind} {function}"));
+        assert!(has_test("fn") || has_test("async fn"), "{program} has no test {name}");
     }
 }
 

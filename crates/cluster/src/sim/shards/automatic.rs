@@ -157,7 +157,8 @@ fn run(seed: u64, plan: Plan, of_bus: Option<Mistake>, mistake: Option<OfMember>
 
 #[test]
 fn faults_never_end_a_set_or_break_its_promise() {
-    let (seeds, mut total) = (Seeds::new("AUTOMATIC", 0..1000, 12), Outcome::default());
+    // Few runs end a set, so the short series begins where one does.
+    let (seeds, mut total) = (Seeds::new("AUTOMATIC", 10..1010, 12), Outcome::default());
     seeds.run(|seed| {
         let outcome = run(seed, Plan::with_sets(seed), None, None, seeds.is_replay());
         total.replies += outcome.replies;
