@@ -2,8 +2,8 @@
 //!
 //! With `failover` a master first has a replica take over (`shutdown/handover.rs`).
 //!
-//! A shutdown waits for replicas that lack writes or are joining an automatic set, at most `shutdown-timeout`, and then saves,
-//! if there are save points or it was asked to. From the beginning of the wait to the exit no write is
+//! A shutdown waits for a replica to join an automatic set, and for those that lack writes, at most `shutdown-timeout` each. Then it saves,
+//! if there are save points or it was asked to. From the beginning of the second wait to the exit no write is
 //! taken, so that none is acknowledged that neither a replica nor the file gets. It is called off by
 //! SHUTDOWN ABORT, or if it cannot save, unless it was forced: a node that cannot keep its data does
 //! not throw them away. Once it is sure to exit, it answers what its clients have sent (`connection/parting.rs`).
@@ -182,13 +182,22 @@ impl Attempt<'_> {
                 self.sleep(POLL).await?;
             }
         }
+        // Writes go on meanwhile. A pause would hold up the Sentinels' hellos, and the orders behind them.
+        if !options.now && awaits_member(&self.shared.lock()) {
+            notice!("Waiting for a replica to join the in-sync set before shutting down.");
+            let timeout_secs = self.shared.lock().engine.settings.config.shutdown_timeout_secs;
+            let deadline_ms = clock::unix_ms() + i64::from(timeout_secs) * 1000;
+            while clock::unix_ms() < deadline_ms && awaits_member(&self.shared.lock()) {
+                self.sleep(POLL).await?;
+            }
+        }
         let Some(deadline_ms) = self.begin_to_wait(options) else { return Ok(()) };
         loop {
             let acknowledged = self.shared.acknowledged.notified();
             tokio::pin!(acknowledged);
             acknowledged.as_mut().enable();
             let left_ms = deadline_ms - clock::unix_ms();
-            if left_ms <= 0 || !awaits_replicas(&self.shared.lock()) {
+            if left_ms <= 0 || lagging(&self.shared.lock()).is_empty() {
                 return Ok(());
             }
             // Check every 100 ms: a replica that disconnects ends the wait for it without any acknowledgement.
@@ -223,7 +232,7 @@ impl Attempt<'_> {
         let shared = self.shared;
         let mut core = shared.lock();
         let timeout_ms = i64::from(core.engine.settings.config.shutdown_timeout_secs) * 1000;
-        if options.now || timeout_ms == 0 || !awaits_replicas(&core) {
+        if options.now || timeout_ms == 0 || lagging(&core).is_empty() {
             return None;
         }
         core.engine.running.now_ms = clock::unix_ms();
@@ -330,11 +339,11 @@ fn first_base_comes(core: &Core) -> bool {
     unasked && file.mode == FileMode::Starting && file.rewrite_failures == 0
 }
 
-/// Whether a replica lacks writes, or could not take over since it has yet to join the automatic set.
-fn awaits_replicas(core: &Core) -> bool {
+/// Whether this master has replicas, of which none could take over since they have yet to join its automatic set.
+fn awaits_member(core: &Core) -> bool {
     let feed = &core.engine.replication.feed;
     let is_alone = feed.insync.is_automatic() && feed.insync.lacks_replicas();
-    !lagging(core).is_empty() || (is_alone && !feed.replica_infos(core.engine.monotonic_ms()).is_empty())
+    is_alone && !feed.replica_infos(core.engine.monotonic_ms()).is_empty()
 }
 
 fn lagging(core: &Core) -> Vec<String> {
