@@ -395,7 +395,13 @@ async fn one_sentinel_at_a_time_is_restarted_without_an_end_of_the_set() {
         tutorial.sentinels[s].terminate().await.unwrap();
         tutorial.revive().await;
         for sentinel in &tutorial.sentinels {
-            answers(sentinel, "SENTINEL CKQUORUM m", "3 usable").await;
+            // CKQUORUM already counts a Sentinel to which this one has yet to connect again.
+            let reaches_all = async || {
+                let fields: HashMap<String, String> =
+                    sentinel.ask(&["SENTINEL", "INSYNC", "m"]).await.unwrap();
+                (fields["sentinels-in-reach"] == "3").then_some(()).ok_or("no")
+            };
+            wait::calmly_until("all Sentinels are in reach", LIMIT, reaches_all).await.unwrap();
         }
     }
     tutorial.survives_its_master().await;
