@@ -73,8 +73,9 @@
 //! A write that a master vouches for is as safe as one that this master has acknowledged itself. It ran before that master
 //! served anything later, so its reply fits the one history however late it is sent. That is rule 12.
 //!
-//! Under rule 13, and unless the loss is only bounded, a write's reply leaves only when each replica of the told set has acknowledged it (6). Each acknowledgement names
-//! the replica's zone, so one of them is in another zone than M's. That replica is in the record, and may take over (4).
+//! Under rule 13, and unless the loss is only bounded, a write's reply leaves only when each replica of the told set has
+//! acknowledged it (6). Each acknowledgement names the replica's zone, so one of them is in another zone than M's. That replica is
+//! in the record, and may take over (4).
 //!
 //! The proof trusts N's disk if N has restarted. Four things support it:
 //!
@@ -120,7 +121,8 @@
 //! - **A master that has lost its folder serves**, since it cannot know of the set. What it acknowledges before a voter reaches it is not
 //!   promised. It is a new copy and knows no epoch, so no member follows it (10), and the writes before are safe.
 //! - **Sentinels that have all lost their files** ask the nodes. A master keeps its last set on its disk, and the copies that it has wished
-//!   for. Its successor is one of them, or was chosen when they were in reach (4). So when all are back, and none knows of a later record, the fullest copy goes on.
+//!   for. Its successor is one of them, or was chosen when they were in reach (4). So when all are back, and none knows of a later
+//!   record, the fullest copy goes on.
 //!
 //! # When the promise is given up
 //!

@@ -1,8 +1,9 @@
 //! A new record for Sentinels that have lost theirs, or most of its seats, as when a container writes its file anew at each start.
 //!
 //! No other majority may be left, so at least as many Sentinels vote as the record had seats, and all that anybody knows. The
-//! nodes take the place of the record: its master knows its set, and the replicas that it has wished for since. No other node takes over
-//! unless one of these does, or hears of it. So if each of them is in reach, and none knows of a later record, the nodes in reach have every acknowledged write that any node has.
+//! nodes take the place of the record: its master knows its set, and the replicas that it has wished for since. No other
+//! node takes over unless one of these does, or hears of it. So if each of them is in reach, and none knows of a later record, the
+//! nodes in reach have every acknowledged write that any node has.
 
 use redoubt_insync::{CopyId, FEWEST_VOTERS, State};
 
