@@ -364,6 +364,13 @@ impl Members {
     pub fn voters(&self) -> impl Iterator<Item = (Key, &Node)> {
         self.iter().filter(|(_, node)| node.is_voter())
     }
+
+    /// The masters of a node's shard that have slots under a higher epoch than it has.
+    pub fn successors_of(&self, key: Key) -> impl Iterator<Item = &Node> {
+        let former = &self[key];
+        let voters = self.voters().map(|(_, node)| node);
+        voters.filter(|node| node.shard == former.shard && node.config_epoch > former.config_epoch)
+    }
 }
 
 impl Index<Key> for Members {

@@ -65,11 +65,8 @@ impl Cluster {
     /// Founds a shard of its own if this master was replaced, and has slots all the same that an operator has given it meanwhile.
     /// Neither master could have a set otherwise.
     fn leave_shard_of_successor(&mut self) {
-        let me = &self.members[self.me];
-        let is_successor =
-            |node: &Node| node.shard == me.shard && node.config_epoch > me.config_epoch && node.is_up();
-        if me.is_voter()
-            && self.members.voters().any(|(_, node)| is_successor(node))
+        if self.members[self.me].is_voter()
+            && self.members.successors_of(self.me).any(Node::is_up)
             && !(self.has_set() || self.is_in_doubt() || self.scene().is_migrating())
         {
             self.members[self.me].shard = NodeId::random(&mut self.rng);

@@ -29,14 +29,12 @@ impl Cluster {
     /// Whether another master of our shard has settled `job` in our place. It may have passed the slots on since, so a
     /// newer claim on them need not be an error of the source. While there is an in-sync set, its record says all that.
     pub(super) fn is_replaced_in(&self, job: &Job) -> bool {
-        let me = &self.members[self.me];
-        let is_successor = |node: &Node| node.shard == me.shard && node.config_epoch > me.config_epoch;
         // A replica also ends an automatic set for a failover that then comes to nothing.
         let may_lead = |id: NodeId| {
             self.is_in_doubt() || self.members.find(&id).is_some_and(|key| self.members[key].is_master())
         };
         (job.shards.is_some() && self.other_that_ended_set().is_some_and(may_lead))
-            || (!self.has_set() && self.members.voters().any(|(_, node)| is_successor(node)))
+            || (!self.has_set() && self.members.successors_of(self.me).next().is_some())
     }
 
     /// Whether we keep a slot against a newer claim. The source of a migration claims the slot until it learns of our
