@@ -9,7 +9,7 @@ use redoubt_harness::compare::results::Comparison;
 use tokio::task::JoinSet;
 
 use crate::line::Line;
-use crate::site::{Site, fault_count, ours, scratch};
+use crate::site::{REFUSED_MS, SET, Site, fault_count, ours, scratch};
 
 /// The pause of a client between its rounds, which leaves the servers time for their failovers.
 const PAUSE: Duration = Duration::from_millis(2);
@@ -97,7 +97,31 @@ async fn under_sentinels_each_write_runs_once_and_each_job_is_done_once() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn in_a_cluster_each_write_runs_once_and_each_job_is_done_once() {
-    go_unnoticed(Site::in_a_cluster().await).await;
+    go_unnoticed(Site::in_a_cluster(REFUSED_MS).await).await;
+}
+
+/// The master is back before the voters miss it, and has lost the sessions.
+async fn restart_leaves_no_doubt(mut site: Site) {
+    let (mut worker, mut producer) = (site.line().await, site.line().await);
+    let master = site.master().await;
+    worker.send("BRPOP jobs 0").await;
+    site.blocks(1).await;
+    assert_eq!(producer.ask("INCR n").await, "1");
+    site.nodes()[master].kill().unwrap();
+    site.nodes()[master].revive().await.unwrap();
+    assert_eq!(producer.ask("INCR n; LPUSH jobs one").await, "2; 1");
+    assert_eq!(worker.read().await, "[jobs one]");
+    site.has_closed_nobody().await;
+}
+
+#[tokio::test]
+async fn under_sentinels_a_master_that_restarts_at_once_leaves_no_doubt() {
+    restart_leaves_no_doubt(Site::with_sentinels_refused_for(0, ours(), &[SET], &[]).await).await;
+}
+
+#[tokio::test]
+async fn in_a_cluster_a_master_that_restarts_at_once_leaves_no_doubt() {
+    restart_leaves_no_doubt(Site::in_a_cluster(0).await).await;
 }
 
 /// Without sessions, a client goes on unless a write of it may have run.

@@ -14,6 +14,8 @@ pub const SET: &str = "target-sync-replicas 1";
 
 /// The failover timeout of `init`. With a short one, a busy machine would keep changing the set.
 const DOWN_AFTER_MS: u64 = 3000;
+/// The default of `down-on-refused`.
+pub const REFUSED_MS: u64 = 50;
 
 pub enum Servers {
     Sentinels(Deployment),
@@ -53,8 +55,20 @@ async fn steps_down(node: &Server) -> Result<(), String> {
 impl Site {
     /// `lines` are for the nodes, and `options` for the proxy.
     pub async fn under_sentinels(binaries: Binaries, lines: &[&str], options: &[&str]) -> Site {
-        let shape =
-            Shape { down_after_ms: DOWN_AFTER_MS, down_on_refused_ms: Some(50), ..Shape::usual(binaries) };
+        Site::with_sentinels_refused_for(REFUSED_MS, binaries, lines, options).await
+    }
+
+    pub async fn with_sentinels_refused_for(
+        refused_ms: u64,
+        binaries: Binaries,
+        lines: &[&str],
+        options: &[&str],
+    ) -> Site {
+        let shape = Shape {
+            down_after_ms: DOWN_AFTER_MS,
+            down_on_refused_ms: Some(refused_ms),
+            ..Shape::usual(binaries)
+        };
         let node = |_, spec| lines.iter().copied().fold(spec, ServerSpec::line);
         let deployment = Deployment::start_adapted(&shape, scratch(), node, |_, spec| spec).await.unwrap();
         let mut args = Proxy::of_sentinels(&deployment.sentinel_addrs());
@@ -68,9 +82,10 @@ impl Site {
         Site::under_sentinels(ours(), &[SET], &[]).await
     }
 
-    pub async fn in_a_cluster() -> Site {
+    pub async fn in_a_cluster(refused_ms: u64) -> Site {
         let shape = cluster::Shape::of(&ours().node, 1, 2).line(SET);
-        let shape = cluster::Shape { node_timeout_ms: DOWN_AFTER_MS, down_on_refused_ms: Some(50), ..shape };
+        let shape =
+            cluster::Shape { node_timeout_ms: DOWN_AFTER_MS, down_on_refused_ms: Some(refused_ms), ..shape };
         let cluster = Cluster::start(&shape, scratch()).await.unwrap();
         let args = Proxy::of_cluster(&Vec::from_iter(cluster.nodes.iter().map(Server::addr)));
         let proxy = Proxy::start(args, cluster.scratch().path()).await.unwrap();

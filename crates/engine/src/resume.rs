@@ -64,6 +64,7 @@ impl Engine {
             let hash = Sha1::new().chain_update(user.len().to_le_bytes()).chain_update(user).chain_update(id);
             let key = Key(*hash.finalize().first_chunk().expect("a SHA-1 has 20 bytes"));
             let opening = self.with_notes(|table, out| table.open(key, session.id, at, out));
+            self.replication.feed.insync.note_sessions();
             if let Some(former) = opening.former {
                 self.kill(former);
             }

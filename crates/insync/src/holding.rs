@@ -29,6 +29,8 @@ pub struct Holding {
     pub has_rebooted: bool,
     /// The node has loaded only the sound part of its files.
     pub is_damaged: bool,
+    /// The node has kept sessions of proxies since its start.
+    pub has_sessions: bool,
 }
 
 /// The rank of a copy. An earlier field counts for more than all later ones.
@@ -58,6 +60,7 @@ impl Holding {
             may_differ,
             has_rebooted: status.has_rebooted,
             is_damaged: status.is_damaged,
+            has_sessions: status.has_sessions,
         }
     }
 
@@ -101,6 +104,7 @@ mod tests {
             may_differ: false,
             has_rebooted: false,
             is_damaged: false,
+            has_sessions: false,
         }
     }
 

@@ -70,6 +70,8 @@ pub struct Member {
     provenance: Provenance,
     /// The node has loaded only the sound part of its files, and has had no other data since.
     is_damaged: bool,
+    /// See [`Member::note_sessions`].
+    has_sessions: bool,
     /// See [`Member::set_priority`].
     priority: u32,
     /// The offset that the master had when this replica connected to it.
@@ -117,6 +119,7 @@ impl Member {
             former_copy: None,
             provenance: Provenance::Trusted,
             is_damaged: false,
+            has_sessions: false,
             priority: crate::USUAL_PRIORITY,
             master_offset: 0,
             fed: (0, now),
@@ -199,6 +202,11 @@ impl Member {
     /// Sets the node's `replica-priority`, or 0 if its directives keep it out of the set.
     pub fn set_priority(&mut self, priority: u32) {
         self.priority = priority;
+    }
+
+    /// Notes that the node keeps a proxy's session. That counts until its restart, so that short connections cause no news.
+    pub fn note_sessions(&mut self) {
+        self.has_sessions = true;
     }
 
     /// The terms of the newest in-sync record that the node knows.
@@ -504,6 +512,7 @@ impl Member {
             is_automatic: self.settings.is_automatic,
             may_join: self.may_join(),
             is_damaged: self.is_damaged,
+            has_sessions: self.has_sessions,
             awaits_restore: self.provenance == Provenance::Restored,
             has_rebooted: self.has_rebooted(),
             sickness: self.sickness,

@@ -90,6 +90,8 @@ pub struct Status {
     pub may_join: bool,
     /// `insync_files:damaged`: the node has loaded only the sound part of its files.
     pub is_damaged: bool,
+    /// `insync_sessions:kept`: the node has kept sessions of proxies since its start.
+    pub has_sessions: bool,
     /// `insync_restore:waiting`: an operator has chosen this master's data, and no record has named it since.
     pub awaits_restore: bool,
     /// `insync_reboot:unconfirmed`: the node's host has rebooted, and only its disk vouches for its copy.
@@ -132,6 +134,7 @@ impl Status {
             is_automatic: field("insync_auto") == Some("wanted"),
             may_join: field("insync_join") == Some("allowed"),
             is_damaged: field("insync_files") == Some("damaged"),
+            has_sessions: field("insync_sessions") == Some("kept"),
             awaits_restore: field("insync_restore") == Some("waiting"),
             has_rebooted: field("insync_reboot") == Some("unconfirmed"),
             sickness: field("sickness").map(Sickness::parse),
@@ -176,6 +179,7 @@ impl fmt::Display for Status {
             (self.is_automatic, "insync_auto:wanted"),
             (self.may_join, "insync_join:allowed"),
             (self.is_damaged, "insync_files:damaged"),
+            (self.has_sessions, "insync_sessions:kept"),
             (self.awaits_restore, "insync_restore:waiting"),
             (self.has_rebooted, "insync_reboot:unconfirmed"),
             (self.hands_over, "master_handover:wanted"),

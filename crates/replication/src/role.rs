@@ -518,6 +518,9 @@ impl Replication {
         let bytes = self.stream.finish_unit();
         let offset = self.feed.append_parts(now_ms, bytes, &[Stretch { part, end: bytes.len() }]);
         self.feed.sessions.applied(&self.feed.lineage);
+        if self.feed.sessions.count() > 0 {
+            self.feed.insync.note_sessions();
+        }
         if std::mem::take(&mut self.ack_after_unit) {
             self.with_link(ReplicaLink::request_ack);
         }

@@ -113,6 +113,8 @@ pub(crate) struct Held {
     pub has_rebooted: bool,
     /// The node has loaded only the sound part of its files.
     pub is_damaged: bool,
+    /// The node has kept sessions of proxies since its start.
+    pub has_sessions: bool,
     /// This node is the master of the note's record, no longer serves, and knows that no predecessor does.
     pub has_vacated: bool,
     pub extent: Extent,
@@ -228,6 +230,7 @@ impl Held {
             awaits_restore: flags.split(',').any(|flag| flag == "restored"),
             has_rebooted: flags.split(',').any(|flag| flag == "rebooted"),
             is_damaged: flags.split(',').any(|flag| flag == "damaged"),
+            has_sessions: flags.split(',').any(|flag| flag == "sessions"),
             has_vacated: flags.split(',').any(|flag| flag == "vacated"),
             extent: flags.split(',').find_map(Extent::parse)?,
         })
@@ -315,6 +318,7 @@ impl fmt::Display for Note {
             ("restored", is_restored),
             ("rebooted", held.is_some_and(|held| held.has_rebooted)),
             ("damaged", held.is_some_and(|held| held.is_damaged)),
+            ("sessions", held.is_some_and(|held| held.has_sessions)),
             ("vacated", held.is_some_and(|held| held.has_vacated)),
             ("stranger", self.is_to_stranger),
             ("probe-me", self.asks_probe),
@@ -339,7 +343,7 @@ pub(crate) mod tests {
     pub fn sample() -> String {
         let [a, b] = ["a", "b"].map(|digit| digit.repeat(40));
         format!(
-            "WRITE {a} {b} 77 9 00000000000000ff 9 7 misses,leaves,loads,restored,rebooted,damaged,vacated,stranger,probe-me,port-open,silent:000000000000000a,data:7:6:1234:1 000000000000000b/7 later 0-99,200-200 \
+            "WRITE {a} {b} 77 9 00000000000000ff 9 7 misses,leaves,loads,restored,rebooted,damaged,sessions,vacated,stranger,probe-me,port-open,silent:000000000000000a,data:7:6:1234:1 000000000000000b/7 later 0-99,200-200 \
              9 7 0 1,0,0 500 000000000000000b@{b} 000000000000000a {a}/0000000000000001,{b}/0000000000000002 -"
         )
     }

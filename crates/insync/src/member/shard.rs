@@ -28,6 +28,8 @@ pub struct Summary {
     pub has_rebooted: bool,
     /// The node has loaded only the sound part of its files.
     pub is_damaged: bool,
+    /// The node has kept sessions of proxies since its start.
+    pub has_sessions: bool,
     /// As a master, the node takes an automatic set.
     pub is_automatic: bool,
     /// The node's directives keep it out of a set as a replica.
@@ -56,6 +58,7 @@ impl Member {
             awaits_restore: self.provenance == Provenance::Restored,
             has_rebooted: self.has_rebooted(),
             is_damaged: self.is_damaged,
+            has_sessions: self.has_sessions,
             is_automatic: self.settings.is_automatic,
             is_barred: !self.may_join(),
         }

@@ -1,7 +1,8 @@
 //! The choice of a master among the members of the set, and of the members that stay.
 //!
 //! Every member has every acknowledged write, so any choice is safe. The best successor is a healthy one that is
-//! furthest ahead, since a replica that is ahead of its master needs a full synchronisation.
+//! furthest ahead, since a replica that is ahead of its master needs a full synchronisation. Before that
+//! comes one that has the sessions of proxies, which a restart loses: only it can say what has become of their writes in flight.
 //!
 //! The record's master gets no preference beyond a tie once it has restarted. Its word that it has lost nothing rests on
 //! one disk, and a member that is ahead of it may hold what that disk has lost. So it also waits for members that are not
@@ -20,6 +21,7 @@ struct Rank {
     is_no_heir: bool,
     may_differ: bool,
     is_sick: bool,
+    lacks_sessions: bool,
     /// The data epoch and the offset.
     position: Reverse<(u64, u64)>,
     changes_master: bool,
@@ -105,6 +107,7 @@ impl<K: Copy + PartialEq> View<K> {
             is_no_heir: !self.is_heir(node),
             may_differ: node.holding.may_differ,
             is_sick: !node.is_healthy,
+            lacks_sessions: !node.holding.has_sessions,
             position: Reverse((node.holding.data_epoch, node.holding.offset)),
             changes_master: !self.is_records_master(node),
             priority: node.priority,

@@ -20,6 +20,7 @@ fn node(key: char, offset: u64) -> Node<char> {
         may_differ: false,
         has_rebooted: false,
         is_damaged: false,
+        has_sessions: false,
     };
     Node { listed_copy: (key != 'c').then_some(copy(key)), ..Node::new(key, holding) }
 }
@@ -73,6 +74,15 @@ fn a_member_that_is_ahead_of_a_restarted_master_takes_over_and_a_spare_never() {
     assert_eq!(view(&[node('b', 100), node('a', 100), node('c', 200)]).successor(0), Ok(plan('a', "ab")));
     let members = vec![copy('a'), copy('b')];
     assert_eq!(view(&[node('c', 200)]).successor(0), Err(Obstacle::NoMember { members, awaited: vec![] }));
+}
+
+#[test]
+fn a_member_with_the_sessions_of_proxies_goes_before_a_restarted_master() {
+    let mut replica = node('b', 100);
+    replica.holding.has_sessions = true;
+    assert_eq!(view(&[node('a', 100), replica]).successor(0), Ok(plan('b', "ab")));
+    assert_eq!(view(&[node('a', 101), replica]).successor(0), Ok(plan('b', "b")));
+    assert_eq!(view(&[node('a', 100), sick(replica)]).successor(0), Ok(plan('a', "ab")));
 }
 
 #[test]

@@ -341,6 +341,7 @@ const STATES: &[&str] = &[
     "insync_auto",
     "insync_join",
     "insync_files",
+    "insync_sessions",
     "sentinel_state_save_status",
 ];
 

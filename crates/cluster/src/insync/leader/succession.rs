@@ -105,7 +105,7 @@ impl Leader {
         scene.check_majority(base)?;
         if let Some(member) = self.better_member(scene, base) {
             return Err(format!(
-                "this master has restarted, and {} is to take over, since it is healthier or holds more. Otherwise this master goes on after {} s",
+                "this master has restarted, and {} is to take over, since it is healthier, holds more, or has proxies' sessions. Otherwise this master goes on after {} s",
                 scene.node_name(member),
                 PATIENCE_MS / 1000
             ));

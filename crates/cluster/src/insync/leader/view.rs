@@ -52,6 +52,7 @@ impl Scene<'_> {
             awaits_restore: me.awaits_restore,
             has_rebooted: me.has_rebooted,
             is_damaged: me.is_damaged,
+            has_sessions: me.has_sessions,
             has_vacated: self.has_vacated(me),
             extent: Extent {
                 known_epoch: me.terms.epoch,
@@ -117,6 +118,7 @@ impl Scene<'_> {
             may_differ: node.standing.may_differ,
             has_rebooted: held.has_rebooted,
             is_damaged: held.is_damaged,
+            has_sessions: held.has_sessions,
         };
         Some(plan::Node {
             key,
