@@ -8,12 +8,14 @@
 //!
 //! Older versions ignore flags that they do not know, so new facts go there, also those with values.
 //!
-//! A shard's record is `first` or `later`, its slots as in `0-99,200-200`, and a [`Record`].
+//! A shard's record is `first` or `later`, its slots as in `0-99,200-200`, and a [`Record`]. An automatic set's record, which
+//! 0.5 does not read, has scattered slots as `=` and their bitmap in Base64.
 
 use std::fmt;
 use std::ops::Deref;
 use std::sync::Arc;
 
+use base64::prelude::{BASE64_STANDARD, Engine};
 use redoubt_insync::record::{Address, Record, Seat, list_text, parse_epoch};
 use redoubt_insync::round::Numbered;
 use redoubt_insync::{CopyId, MOST_REPLICAS};
@@ -24,6 +26,8 @@ use crate::migration::parse_ranges;
 
 /// The most bytes of a note: twice what a record with every second slot takes.
 const LONGEST_NOTE: usize = 200_000;
+/// The number of ranges that are about as long as a bitmap.
+const MOST_RANGES: usize = 250;
 
 /// Whether a node's shard has an in-sync set.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -197,7 +201,11 @@ impl Deref for ShardRecord {
 impl ShardRecord {
     pub(crate) fn parse(text: &str) -> Option<ShardRecord> {
         let [kind, slots, set] = text.splitn(3, ' ').collect::<Vec<_>>()[..] else { return None };
-        let slots = if slots == "-" { SlotSet::default() } else { parse_ranges(&slots.replace(',', " "))? };
+        let slots = match slots.strip_prefix('=') {
+            Some(bitmap) => SlotSet::from_bytes(BASE64_STANDARD.decode(bitmap).ok()?.as_array()?),
+            None if slots == "-" => SlotSet::default(),
+            None => parse_ranges(&slots.replace(',', " "))?,
+        };
         let is_first = ["later", "first"].iter().position(|word| *word == kind)? == 1;
         Some(ShardRecord { set: Record::parse(set)?, slots: Arc::new(slots), is_first })
     }
@@ -211,9 +219,13 @@ impl ShardRecord {
 impl fmt::Display for ShardRecord {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(if self.is_first { "first" } else { "later" })?;
-        // Scattered slots make thousands of ranges in each note, so none of them gets a string of its own.
-        let mut separator = " ";
-        for (first, last) in self.slots.ranges() {
+        let (ranges, mut separator) = (self.slots.ranges(), " ");
+        if self.settings.is_automatic && ranges.len() > MOST_RANGES {
+            let mut bitmap = Vec::new();
+            self.slots.write_to(&mut bitmap);
+            return write!(f, " ={} {}", BASE64_STANDARD.encode(bitmap), self.set);
+        }
+        for (first, last) in ranges {
             write!(f, "{separator}{first}-{last}")?;
             separator = ",";
         }
@@ -337,6 +349,7 @@ impl fmt::Display for Note {
 #[cfg(test)]
 pub(crate) mod tests {
     use proptest::prelude::*;
+    use redoubt_insync::Settings;
 
     use super::*;
 
@@ -360,6 +373,21 @@ pub(crate) mod tests {
         let mut note = Note::parse(sample().as_bytes()).unwrap();
         Arc::make_mut(note.record.as_mut().unwrap()).slots = Arc::new((0..16384).step_by(2).collect());
         assert_eq!(Note::parse(note.to_string().as_bytes()), Some(note));
+    }
+
+    #[test]
+    fn scattered_slots_of_an_automatic_set_make_a_short_note() {
+        let mut note = Note::parse(sample().as_bytes()).unwrap();
+        let record = Arc::make_mut(note.record.as_mut().unwrap());
+        (record.slots, record.set.settings) =
+            (Arc::new((0..16384).step_by(2).collect()), Settings::AUTOMATIC);
+        let text = note.to_string();
+        assert!(
+            text.len() < 4000 && text.contains(&format!(" later ={}VVU= ", "VVVV".repeat(682))),
+            "{text}"
+        );
+        assert_eq!(Note::parse(text.as_bytes()), Some(note));
+        assert_eq!(Note::parse(text.replacen("VVVV", "", 1).as_bytes()), None);
     }
 
     proptest! {
