@@ -389,6 +389,16 @@ async fn a_master_that_is_stopped_waits_until_its_replica_has_joined() {
 }
 
 #[tokio::test]
+async fn a_master_that_is_stopped_does_not_wait_for_a_replica_that_may_not_join() {
+    let mut tutorial = Tutorial::protected(&[]).await;
+    obeys(&tutorial.nodes[2], "CONFIG SET replica-priority 0").await;
+    tutorial.nodes[1].kill().unwrap();
+    shows(&tutorial.nodes[0], "insync_replicas", "0").await;
+    obeys(&tutorial.nodes[0], "CONFIG SET shutdown-timeout 3600").await;
+    tutorial.nodes[0].terminate().await.unwrap();
+}
+
+#[tokio::test]
 async fn one_sentinel_at_a_time_is_restarted_without_an_end_of_the_set() {
     let mut tutorial = Tutorial::protected(&[]).await;
     for s in 0..3 {

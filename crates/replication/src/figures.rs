@@ -105,6 +105,11 @@ impl Feed {
         self.distinct_replicas().map(|replica| replica.info(now_ms)).collect()
     }
 
+    /// Whether a replica offers itself to the in-sync set, or is still synchronising and so could not.
+    pub fn has_candidate(&self) -> bool {
+        self.distinct_replicas().any(|r| !r.options.is_observer && (r.receipt.is_some() || !r.is_online()))
+    }
+
     /// `min_slaves_good_slaves`, if `min-replicas-to-write` is in force.
     pub fn good_replicas(&self) -> Option<usize> {
         self.checks_good_replicas().then_some(self.good_replicas)

@@ -2,8 +2,8 @@
 //!
 //! With `failover` a master first has a replica take over (`shutdown/handover.rs`).
 //!
-//! A shutdown waits for a replica to join an automatic set, and for those that lack writes, at most `shutdown-timeout` each. Then it saves,
-//! if there are save points or it was asked to. From the beginning of the second wait to the exit no write is
+//! A shutdown waits for a replica to join an automatic set, and for those that lack writes, at most `shutdown-timeout` in all. Then it
+//! saves, if there are save points or it was asked to. From the beginning of the second wait to the exit no write is
 //! taken, so that none is acknowledged that neither a replica nor the file gets. It is called off by
 //! SHUTDOWN ABORT, or if it cannot save, unless it was forced: a node that cannot keep its data does
 //! not throw them away. Once it is sure to exit, it answers what its clients have sent (`connection/parting.rs`).
@@ -41,6 +41,8 @@ use crate::worker::blocking;
 
 /// The interval at which a shutdown checks whether DEBUG PAUSE-CRON or a cancelled save is over.
 const POLL: Duration = Duration::from_millis(10);
+/// The time within which a replica that has synchronised offers itself to the in-sync set, if it may join.
+const OFFER_MS: i64 = 1000;
 
 /// Shuts down on SIGTERM and SIGINT; a second SIGINT meanwhile ends the process at once. A lost terminal ends nothing.
 ///
@@ -182,16 +184,15 @@ impl Attempt<'_> {
                 self.sleep(POLL).await?;
             }
         }
-        // Writes go on meanwhile. A pause would hold up the Sentinels' hellos, and the orders behind them.
-        if !options.now && awaits_member(&self.shared.lock()) {
-            notice!("Waiting for a replica to join the in-sync set before shutting down.");
-            let timeout_secs = self.shared.lock().engine.settings.config.shutdown_timeout_secs;
-            let deadline_ms = clock::unix_ms() + i64::from(timeout_secs) * 1000;
-            while clock::unix_ms() < deadline_ms && awaits_member(&self.shared.lock()) {
-                self.sleep(POLL).await?;
-            }
+        if options.now {
+            return Ok(());
         }
-        let Some(deadline_ms) = self.begin_to_wait(options) else { return Ok(()) };
+        let timeout_ms = i64::from(self.shared.lock().engine.settings.config.shutdown_timeout_secs) * 1000;
+        let deadline_ms = clock::unix_ms() + timeout_ms;
+        self.await_member(deadline_ms - timeout_ms / 2).await?;
+        if timeout_ms == 0 || !self.begin_to_wait(deadline_ms) {
+            return Ok(());
+        }
         loop {
             let acknowledged = self.shared.acknowledged.notified();
             tokio::pin!(acknowledged);
@@ -210,6 +211,22 @@ impl Attempt<'_> {
         }
     }
 
+    /// Waits for a replica to join the automatic set. Writes go on meanwhile, since a pause would hold up the Sentinels' hellos,
+    /// and the orders behind them.
+    async fn await_member(&mut self, deadline_ms: i64) -> Result<(), Aborted> {
+        if awaits_member(&self.shared.lock()) {
+            notice!("Waiting for a replica to join the in-sync set before shutting down.");
+        }
+        let mut until_ms = clock::unix_ms() + OFFER_MS;
+        while clock::unix_ms() < until_ms.min(deadline_ms) && awaits_member(&self.shared.lock()) {
+            if self.shared.lock().engine.replication.feed.has_candidate() {
+                until_ms = clock::unix_ms() + OFFER_MS;
+            }
+            self.sleep(POLL).await?;
+        }
+        Ok(())
+    }
+
     async fn sleep(&mut self, time: Duration) -> Result<(), Aborted> {
         tokio::select! {
             request = self.requests.recv() => self.take(request),
@@ -226,17 +243,14 @@ impl Attempt<'_> {
         Ok(())
     }
 
-    /// Pauses writes if a replica lacks any, and asks it for its offset. Returns the deadline of that wait, as Unix
-    /// time in ms.
-    fn begin_to_wait(&self, options: Shutdown) -> Option<i64> {
+    /// Pauses writes until this Unix time if a replica lacks any, and asks it for its offset. Returns whether one does.
+    fn begin_to_wait(&self, deadline_ms: i64) -> bool {
         let shared = self.shared;
         let mut core = shared.lock();
-        let timeout_ms = i64::from(core.engine.settings.config.shutdown_timeout_secs) * 1000;
-        if options.now || timeout_ms == 0 || lagging(&core).is_empty() {
-            return None;
+        if lagging(&core).is_empty() {
+            return false;
         }
         core.engine.running.now_ms = clock::unix_ms();
-        let deadline_ms = core.engine.running.now_ms + timeout_ms;
         core.engine.figures.facts.process.shutdown = Some(ShutdownPhase::WaitsUntil(deadline_ms));
         if !core.engine.writes_paused() {
             core.engine.replication.feed.put_getack();
@@ -249,7 +263,7 @@ impl Attempt<'_> {
         shared.replication.notify_one();
         notice!("Waiting for replicas before shutting down.");
         tell_status(shared);
-        Some(deadline_ms)
+        true
     }
 
     /// Saves and ends the process; returns if it cannot.
@@ -343,7 +357,7 @@ fn first_base_comes(core: &Core) -> bool {
 fn awaits_member(core: &Core) -> bool {
     let feed = &core.engine.replication.feed;
     let is_alone = feed.insync.is_automatic() && feed.insync.lacks_replicas();
-    is_alone && !feed.replica_infos(core.engine.monotonic_ms()).is_empty()
+    is_alone && feed.replica_count() > 0
 }
 
 fn lagging(core: &Core) -> Vec<String> {
