@@ -59,6 +59,8 @@ pub struct Roster {
     pub ack_timeout_ms: Ms,
     /// The set is automatic (rule 15).
     pub is_automatic: bool,
+    /// The loss is not merely bounded, so a member that has kept running has every acknowledged write.
+    pub replies_wait: bool,
 }
 
 /// A node in reach, by its last report. `K` is the caller's key for a node.
@@ -120,6 +122,7 @@ impl<A: PartialEq> From<&Record<A>> for Roster {
             unplaced: holders().filter(|holder| !is_placed(holder)).map(|holder| holder.copy).collect(),
             ack_timeout_ms: record.ack_timeout_ms,
             is_automatic: record.settings.is_automatic,
+            replies_wait: record.settings.replies_wait(),
         }
     }
 }

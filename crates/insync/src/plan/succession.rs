@@ -3,6 +3,7 @@
 //! Every member has every acknowledged write, so any choice is safe. The best successor is a healthy one that is
 //! furthest ahead, since a replica that is ahead of its master needs a full synchronisation. Before that
 //! comes one that has the sessions of proxies, which a restart loses: only it can say what has become of their writes in flight.
+//! That does not count under bounded loss or after a reboot, where a member that is behind may lack acknowledged writes.
 //!
 //! The record's master gets no preference beyond a tie once it has restarted. Its word that it has lost nothing rests on
 //! one disk, and a member that is ahead of it may hold what that disk has lost. So it also waits for members that are not
@@ -107,7 +108,8 @@ impl<K: Copy + PartialEq> View<K> {
             is_no_heir: !self.is_heir(node),
             may_differ: node.holding.may_differ,
             is_sick: !node.is_healthy,
-            lacks_sessions: !node.holding.has_sessions,
+            lacks_sessions: !(node.holding.has_sessions && self.roster.replies_wait)
+                || node.holding.has_rebooted,
             position: Reverse((node.holding.data_epoch, node.holding.offset)),
             changes_master: !self.is_records_master(node),
             priority: node.priority,

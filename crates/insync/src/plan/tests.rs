@@ -55,6 +55,7 @@ fn view(nodes: &[Node<char>]) -> View<char> {
         unplaced: Set::default(),
         ack_timeout_ms: T,
         is_automatic: false,
+        replies_wait: true,
     };
     let absent = "abc".chars().filter(|key| nodes.iter().all(|node| node.key != *key)).collect();
     View { absent, ..View::new(roster, nodes.to_vec()) }
@@ -83,6 +84,16 @@ fn a_member_with_the_sessions_of_proxies_goes_before_a_restarted_master() {
     assert_eq!(view(&[node('a', 100), replica]).successor(0), Ok(plan('b', "ab")));
     assert_eq!(view(&[node('a', 101), replica]).successor(0), Ok(plan('b', "b")));
     assert_eq!(view(&[node('a', 100), sick(replica)]).successor(0), Ok(plan('a', "ab")));
+}
+
+#[test]
+fn sessions_do_not_count_where_their_member_may_lack_acknowledged_writes() {
+    let mut bounded = view(&[node('a', 101), node('b', 100)]);
+    (bounded.nodes[1].holding.has_sessions, bounded.roster.replies_wait) = (true, false);
+    assert_eq!(master(bounded.successor(0)), Ok('a'));
+    let mut unconfirmed = view(&[node('a', 101), rebooted('b', 100)]);
+    unconfirmed.nodes[1].holding.has_sessions = true;
+    assert_eq!(master(unconfirmed.successor(0)), Ok('a'));
 }
 
 #[test]
