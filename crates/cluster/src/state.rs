@@ -177,7 +177,9 @@ impl Cluster {
         let covered =
             !self.config.require_full_coverage || covered == usize::from(redoubt_wire::slots::SLOT_COUNT);
         let is_guarded = self.is_guarded_by_set();
-        let mut ok = covered && (!cut_off || is_guarded && size > 0);
+        // A minority cannot tell whether all slots are served. Redis's files ask for that, and expect `fail`.
+        let needs_majority = !is_guarded || (self.has_automatic_set() && self.config.require_full_coverage);
+        let mut ok = covered && (!cut_off || !needs_majority && size > 0);
         if ok && self.members[self.me].is_master() && !is_guarded {
             let rejoin_delay = timeout.clamp(*AFTER_RETURN_MS.start(), *AFTER_RETURN_MS.end());
             let from = self.state.returned_at.map_or(0, |at| at + rejoin_delay);

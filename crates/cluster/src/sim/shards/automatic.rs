@@ -193,6 +193,18 @@ fn a_takeover_stands_if_a_crash_has_kept_its_end_of_the_set_from_the_file_of_rec
 }
 
 #[test]
+fn a_master_that_misses_most_masters_serves_only_if_full_coverage_is_not_required() {
+    for requires_full_coverage in [true, false] {
+        let plan = stories::plan(3, 1);
+        let sets = plan.sets.map(|sets| Sets { settings: Settings::AUTO, ..sets });
+        let mut world = World::in_service(4, Plan { sets, requires_full_coverage, ..plan });
+        world.net.routes.partition([0, 3]);
+        world.wait(10_000);
+        assert_eq!(world.bus(0).unwrap().is_ok(), !requires_full_coverage);
+    }
+}
+
+#[test]
 fn a_target_defends_its_new_slots_after_its_replica_has_ended_the_set_in_vain() {
     let mut world = in_service(2);
     let slot = world.first_slot(1);
