@@ -37,17 +37,20 @@ impl Batch<'_> {
     /// Prefetches what the commands of `pipeline` look up: their keys or, if all have one key, its members.
     pub fn look_ahead(&mut self, pipeline: &Pipeline, pending: &[u8]) {
         self.engine.dataset.keyspace.forget_ahead();
-        let Some(first) = pipeline.requests(pending).next().filter(|_| pipeline.len() > 1) else { return };
         let session = self.session.as_ref().expect("a batch holds its session until it is dropped");
+        // A proxy's batch begins with a frame, which is no command.
+        let frames = usize::from(session.binding.is_some());
+        let requests = || pipeline.requests(pending).skip(frames);
+        let Some(first) = requests().next().filter(|_| pipeline.len() > frames + 1) else { return };
         let Some(command) = first.arg(0).and_then(|name| called(session, name)) else { return };
         let (name, db, keyspace) = (command.spec.name, session.db, &mut self.engine.dataset.keyspace);
         let each_arg = |index| {
             let mut args = Ahead::new();
-            args.extend(pipeline.requests(pending).filter_map(|request| request.arg(index)));
+            args.extend(requests().filter_map(|request| request.arg(index)));
             args
         };
         let key_at = if command.runs_script() { 3 } else { 1 };
-        let mut keys = pipeline.requests(pending).filter_map(|request| request.arg(key_at));
+        let mut keys = requests().filter_map(|request| request.arg(key_at));
         let Some(key) = keys.next() else { return };
         if !keys.take(SAMPLED_KEYS).all(|other| same(other, key)) {
             return keyspace.hash_ahead(db, &each_arg(key_at));
