@@ -275,7 +275,8 @@ enum Head<'a> {
     NullArray,
     Double(f64),
     Boolean(bool),
-    BigNumber(&'a str),
+    /// A script can put any text here, which a proxy has to pass on.
+    BigNumber(&'a [u8]),
     Blob(BlobKind, usize),
     List(ListKind, usize),
     Map(usize),
@@ -301,7 +302,7 @@ impl<'a> Head<'a> {
                 let number = std::str::from_utf8(text).ok().and_then(|text| text.parse().ok());
                 Head::Double(number.ok_or(ReplyFault::MalformedScalar)?)
             }
-            (b'(', text) => Head::BigNumber(big_number(text).ok_or(ReplyFault::MalformedScalar)?),
+            (b'(', text) => Head::BigNumber(text),
             (b'$', text) => Head::Blob(BlobKind::Bulk, len(text)?),
             (b'!', text) => Head::Blob(BlobKind::Error, len(text)?),
             (b'=', text) => Head::Blob(BlobKind::Verbatim, len(text)?),
@@ -361,7 +362,9 @@ fn build(rest: &mut &[u8]) -> Result<Value, ReplyFault> {
         Head::NullArray => Value::NullArray,
         Head::Double(value) => Value::Double(value),
         Head::Boolean(value) => Value::Boolean(value),
-        Head::BigNumber(digits) => Value::BigNumber(digits.into()),
+        Head::BigNumber(text) => {
+            Value::BigNumber(big_number(text).ok_or(ReplyFault::MalformedScalar)?.into())
+        }
         Head::Blob(kind, len) => match (kind, take(rest, len)?) {
             (BlobKind::Bulk, bytes) => Value::Bulk(bytes.to_vec()),
             (BlobKind::Error, bytes) => Value::Error(bytes.to_vec()),

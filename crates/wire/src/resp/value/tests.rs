@@ -72,6 +72,11 @@ fn what_is_not_resp_is_refused_where_it_stands() {
 }
 
 #[test]
+fn a_scripts_big_number_is_measured_whatever_its_text() {
+    assert_eq!(Decoder::new(ValueLimits::default()).measure(b"*1\r\n(12  \xff\r\n"), Ok(Some(12)));
+}
+
+#[test]
 fn lengths_and_depths_are_bounded() {
     use ReplyFault::*;
     assert_eq!(fault("$536870913\r\n"), (TooLong, 0));
