@@ -21,7 +21,7 @@ impl<K: Copy + PartialEq> View<K> {
         nodes.sort_by_key(|node| (!node.may_lead, !node.is_healthy));
         let holding = |node: &&Node<K>| Holding {
             is_master: node.holding.is_master && node.is_healthy && node.may_lead,
-            ..node.holding
+            ..self.placed(node)
         };
         self.order(&nodes.iter().map(holding).collect::<Vec<_>>()).into_iter().map(|at| nodes[at]).collect()
     }
@@ -31,7 +31,7 @@ impl<K: Copy + PartialEq> View<K> {
         let mut nodes: Vec<&Node<K>> = self.loaded().collect();
         nodes.sort_by_key(|node| node.key != key);
         let holdings: Vec<Holding> =
-            nodes.iter().map(|node| Holding { is_master: false, ..node.holding }).collect();
+            nodes.iter().map(|node| Holding { is_master: false, ..self.placed(node) }).collect();
         let fullest = nodes[*self.order(&holdings).first()?].key;
         (fullest != key).then_some(fullest)
     }
@@ -120,6 +120,16 @@ impl<K: Copy + PartialEq> View<K> {
         }
         let is_overlooked = self.planted.is(Mistake::RecoversWithoutMember);
         self.nodes.iter().any(|node| (node.listed_copy == Some(copy) || is_overlooked) && is_sound(node))
+    }
+
+    /// A node's holding for comparisons. A member of an automatic set that has lost the file with its data epoch is taken to be in the
+    /// newest history, so that its offset decides. Otherwise any spare would replace it.
+    fn placed(&self, node: &Node<K>) -> Holding {
+        if !self.roster.is_automatic || node.listed_copy.is_none() || node.holding.data_epoch > 0 {
+            return node.holding;
+        }
+        let data_epoch = self.loaded().map(|node| node.holding.data_epoch).max().unwrap_or(0);
+        Holding { data_epoch, ..node.holding }
     }
 
     fn newest_known_epoch(&self) -> u64 {

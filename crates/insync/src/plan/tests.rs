@@ -97,6 +97,16 @@ fn sessions_do_not_count_where_their_member_may_lack_acknowledged_writes() {
 }
 
 #[test]
+fn a_member_of_an_automatic_set_that_has_lost_its_data_epoch_is_compared_by_its_offset() {
+    for (offset, fullest) in [(300, 'a'), (100, 'c')] {
+        let mut view = view(&[node('a', offset), node('c', 200)]);
+        (view.roster.is_automatic, view.roster.copies) = (true, vec![copy('a')]);
+        (view.nodes[0].holding.copy, view.nodes[0].holding.data_epoch) = (CopyId(1), 0);
+        assert_eq!(master(view.recovery(PATIENCE_MS)), Ok(fullest));
+    }
+}
+
+#[test]
 fn a_higher_offset_in_an_older_history_is_not_ahead() {
     let mut diverged = node('b', 500);
     diverged.holding.data_epoch = 6;

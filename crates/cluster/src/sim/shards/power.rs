@@ -76,7 +76,10 @@ impl World {
         let keys = self.keys_in(&base.slots);
         // A host that is down again may have been further than the last that was heard of it.
         let is_fuller = |other: &usize| keys.iter().any(|key| kept(*other, *key) > kept(host, *key));
-        if let Some(other) = others.into_iter().filter(|other| self.bus(*other).is_some()).find(is_fuller) {
+        // A backup has no offset, so nothing shows how far it goes.
+        let is_backup = |other: usize| base.settings.is_automatic && self.nodes[other].offset() == 0;
+        let mut others = others.into_iter().filter(|other| self.bus(*other).is_some() && !is_backup(*other));
+        if let Some(other) = others.find(is_fuller) {
             self.checks.break_rule(self.now, format!("host {host} recovers with less than host {other} has"));
         }
     }
