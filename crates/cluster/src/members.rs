@@ -365,11 +365,11 @@ impl Members {
         self.iter().filter(|(_, node)| node.is_voter())
     }
 
-    /// The masters of a node's shard that have slots under a higher epoch than it has.
+    /// The masters of a node's shard that have a higher epoch than it has.
     pub fn successors_of(&self, key: Key) -> impl Iterator<Item = &Node> {
         let former = &self[key];
-        let voters = self.voters().map(|(_, node)| node);
-        voters.filter(|node| node.shard == former.shard && node.config_epoch > former.config_epoch)
+        let masters = self.iter().map(|(_, node)| node).filter(|node| node.is_master());
+        masters.filter(|node| node.shard == former.shard && node.config_epoch > former.config_epoch)
     }
 }
 

@@ -301,7 +301,7 @@ impl Cluster {
         self.follow(above);
     }
 
-    fn master_of_my_master(&self) -> Option<Key> {
+    pub(super) fn master_of_my_master(&self) -> Option<Key> {
         let above = self.members[self.members[self.me].master()?].master()?;
         (above != self.me).then_some(above)
     }

@@ -48,7 +48,7 @@ impl Cluster {
             return;
         };
         let (set, is_waiting) = ([me.copy].into_iter().collect(), me.state == State::Waiting);
-        self.leave_shard_of_successor();
+        self.sort_out_shard();
         let wish = match self.check_automatic_start() {
             Ok(()) => Some(Wish { set, settings: Settings::AUTOMATIC }),
             // A record that is off releases a master that has found its file damaged.
@@ -62,17 +62,24 @@ impl Cluster {
         }
     }
 
-    /// Founds a shard of its own if this master was replaced, and has slots all the same that an operator has given it meanwhile.
-    /// Neither master could have a set otherwise.
-    fn leave_shard_of_successor(&mut self) {
-        if self.members[self.me].is_voter()
+    /// Finishes a takeover that has moved no slots, since a first record needs all nodes of the shard to follow one master. The shard
+    /// had none, or an operator has given the replaced master others meanwhile. That master founds a shard of its own.
+    fn sort_out_shard(&mut self) {
+        if self.has_set() {
+            return;
+        }
+        let above = self.master_of_my_master().map(|key| &self.members[key]);
+        if above.is_some_and(|node| node.is_master() && node.shard == self.shard()) {
+            self.follow_grandmaster();
+        }
+        if self.members[self.me].is_master()
             && self.members.successors_of(self.me).any(Node::is_up)
-            && !(self.has_set() || self.is_in_doubt() || self.scene().is_migrating())
+            && !(self.is_in_doubt() || self.scene().is_migrating())
         {
             self.members[self.me].shard = NodeId::random(&mut self.rng);
             self.log(
                 Level::Notice,
-                "This master begins a new shard, since another master of its own has slots too".into(),
+                "This master begins a new shard, since another master has taken over in its own".into(),
             );
             self.insync.dirty = true;
             self.changed();

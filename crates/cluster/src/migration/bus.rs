@@ -34,7 +34,7 @@ impl Cluster {
             self.is_in_doubt() || self.members.find(&id).is_some_and(|key| self.members[key].is_master())
         };
         (job.shards.is_some() && self.other_that_ended_set().is_some_and(may_lead))
-            || (!self.has_set() && self.members.successors_of(self.me).next().is_some())
+            || (!self.has_set() && self.members.successors_of(self.me).any(Node::is_voter))
     }
 
     /// Whether we keep a slot against a newer claim. The source of a migration claims the slot until it learns of our
@@ -128,6 +128,16 @@ impl Host<'_> {
     pub(super) fn is_with_shard_of(&self, node: NodeId, slots: &SlotSet) -> bool {
         let owner = slots.iter().next().and_then(|slot| self.owner(slot));
         owner.is_none_or(|owner| self.node(node).is_some_and(|node| node.shard == owner.shard))
+    }
+
+    /// Whether the last owner of the first of the slots has stopped claiming it, and no other has begun to.
+    pub(super) fn is_unclaimed(&self, slots: &SlotSet) -> bool {
+        slots.iter().next().is_some_and(|slot| self.bus.table.unclaimed.contains(slot))
+    }
+
+    /// Whether every master that could claim slots is up.
+    pub(super) fn hears_all_masters(&self) -> bool {
+        self.bus.members.iter().all(|(_, node)| !node.is_master() || node.is_up())
     }
 
     /// The replicas that could replace this node.

@@ -294,6 +294,11 @@ pub(super) fn answered(job: &mut Job, host: &Host<'_>, answer: Answer) {
                 job.end(now, Outcome::Success, "");
             } else if host.is_with_shard_of(host.bus.id(), &job.slots) && !is_replaced {
                 job.enter(Phase::Taking(None), now);
+            } else if job.shards.is_some() && host.is_unclaimed(&job.slots) && !is_replaced {
+                // The source has gone by the word of our set, which has ended since. It may have deleted its keys.
+                if host.hears_all_masters() {
+                    job.enter(Phase::Taking(None), now);
+                }
             } else {
                 job.end(
                     now,

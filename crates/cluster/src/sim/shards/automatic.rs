@@ -28,14 +28,11 @@ pub(super) struct Acts {
     /// The reasons for which a set may end.
     reasons: Vec<Ending>,
     pub have_ended_set: bool,
+    /// The further time that the sets may need to form again. It outlasts the acts, since a master may get a replica only later.
+    pub delay_ms: Ms,
 }
 
 impl Acts {
-    /// The further time that the sets may need to form again.
-    pub fn delay_ms(&self) -> Ms {
-        if self.have_moved_slots() { 65_000 } else { 0 }
-    }
-
     fn have_moved_slots(&self) -> bool {
         self.reasons.contains(&Ending::OpenSlot)
     }
@@ -44,6 +41,9 @@ impl Acts {
 impl World {
     /// Notes the reason that a command may give a set to end.
     pub(in crate::sim) fn note_act(&mut self, command: &Command) {
+        if matches!(command, Command::SetSlot { .. }) {
+            self.shards.acts.delay_ms = 65_000;
+        }
         self.shards.acts.reasons.extend_from_slice(match command {
             Command::Failover(Takeover::Alone) => &[Ending::Takeover],
             Command::Failover(_) => &[Ending::Failover],
@@ -142,7 +142,8 @@ fn run(seed: u64, plan: Plan, of_bus: Option<Mistake>, mistake: Option<OfMember>
     world.trace = trace;
     world.recover();
     world.suffer_faults(faults_ms);
-    if std::mem::take(&mut world.shards.acts).have_ended_set {
+    world.shards.acts.reasons.clear();
+    if std::mem::take(&mut world.shards.acts.have_ended_set) {
         world.shards.promise.resume();
         world.shards.chosen.clear();
         endings += 1;
@@ -170,6 +171,21 @@ fn faults_never_end_a_set_or_break_its_promise() {
     println!("{runs} runs: {total:?}");
     let is_busy = total.failovers > runs / 2 && total.replies > 50 * runs && total.endings > runs / 20;
     assert!(seeds.is_replay() || is_busy, "{total:?}");
+}
+
+fn replays(seed: u64) {
+    assert_eq!(run(seed, Plan::with_sets(seed), None, None, false).broken, None);
+}
+
+#[test]
+fn a_shard_without_slots_gets_its_set_back_after_a_takeover() {
+    // One leaves two masters in the shard, and one the replica of a replica.
+    [3597, 718].into_iter().for_each(replays);
+}
+
+#[test]
+fn a_restarted_target_keeps_the_slots_that_its_set_had_taken_before_its_end() {
+    replays(4027);
 }
 
 fn in_service(seed: u64) -> World {

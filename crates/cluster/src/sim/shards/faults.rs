@@ -109,7 +109,7 @@ impl World {
         {
             self.run_until(self.now + 200, |_| false);
             let Err(missing) = self.is_whole() else { break };
-            if self.now >= from + RECOVERY_MS + self.shards.acts.delay_ms() {
+            if self.now >= from + RECOVERY_MS + self.shards.acts.delay_ms {
                 for host in (0..self.hosts.len()).filter(|_| self.trace) {
                     let bus = self
                         .bus(host)
