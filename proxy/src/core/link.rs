@@ -258,7 +258,7 @@ impl Client {
             Own::Info => {
                 let mut lines = value.as_bytes().unwrap_or_default().split(|byte| *byte == b'\n');
                 let run_id = lines.find_map(|line| line.strip_prefix(b"run_id:"));
-                self.identify(run_id.map_or(self.session.address, |id| xxh3_64(id.trim_ascii())));
+                self.identify(now_ms, run_id.map_or(self.session.address, |id| xxh3_64(id.trim_ascii())));
             }
         }
         self.continue_greeting(now_ms);
@@ -288,7 +288,7 @@ impl Client {
             _ => self.session.is_open = true,
         }
         if !run_id.is_empty() {
-            self.identify(xxh3_64(&run_id));
+            self.identify(now_ms, xxh3_64(&run_id));
         } else if !reply.starts_with(b"-NOAUTH") {
             encode_command(self.to_node.tail(), &["INFO", "server"]);
             greeting.awaited.push_back(Own::Info);
@@ -296,11 +296,16 @@ impl Client {
         self.rewind();
     }
 
-    fn identify(&mut self, node: u64) {
+    fn identify(&mut self, now_ms: u64, node: u64) {
         let is_new_link = matches!(&self.link, Link::Greeting(greeting) if greeting.needs_settings);
+        let is_same = self.node.replace(node) == Some(node);
         // The node has closed this subscriber, perhaps for being slow. Nothing else would tell it of the lost messages.
-        if self.node.replace(node) == Some(node) && is_new_link && self.state.is_subscribed() {
+        if is_same && is_new_link && self.state.is_subscribed() {
             self.close(Ending::Unmovable("a subscription that its node has ended"));
+        }
+        // The wait for a master begins anew with each one that is found. A subscriber may get no reply that would end it.
+        if let Some(outage) = self.outage.as_mut().filter(|_| !is_same && !self.has_left) {
+            outage.since_ms = now_ms;
         }
     }
 

@@ -236,6 +236,17 @@ fn a_subscriber_that_its_node_has_closed_is_closed_too() {
 }
 
 #[test]
+fn a_subscriber_outlasts_failovers_that_follow_each_other_closely() {
+    const CONFIRMED: &str = "*3\r\n$9\r\nsubscribe\r\n$1\r\na\r\n:1\r\n";
+    let mut bench = Bench::linked("doubt");
+    bench.send("SUBSCRIBE a").node(CONFIRMED);
+    for node in "bc".chars().cycle().take(100) {
+        bench.input(Input::LinkLost).pass(100).node(&opened(node, "known", "")).node(CONFIRMED).pass(500);
+    }
+    assert_eq!(bench.ending, None);
+}
+
+#[test]
 fn without_resubscribe_a_subscriber_learns_of_a_move() {
     for (command, reply, goes_on) in
         [("SUBSCRIBE a", "*3\r\n$9\r\nsubscribe\r\n$1\r\na\r\n:1\r\n", false), ("GET a", "$-1\r\n", true)]
