@@ -25,6 +25,8 @@ use super::{Client, Ending, Output, Unwaited, Watch};
 const MOST_SENDS: u8 = 4;
 /// A link that has served for this long was sound, so its break begins a new outage.
 const SOUND_MS: u64 = 1000;
+/// A blocking command whose link has served for this long was waiting, and has not caused the break.
+const WAITED_MS: u64 = 100;
 /// The wait for the last replies of a node that is no master any more, if no session can tell them later.
 const GRACE_MS: u64 = 1000;
 /// The pause between two attempts begins with the shortest. Beyond the usual one it is a twentieth of the outage.
@@ -431,7 +433,9 @@ impl Client {
         self.decoder = decoder();
         self.end_outage_if_sound(now_ms);
         let lasting = self.outage.take();
-        if let Some(ending) = self.obstacle(was_sudden, lasting.is_none()) {
+        let has_lasted =
+            lasting.is_none_or(|outage| outage.up_ms.is_some_and(|up_ms| now_ms - up_ms >= WAITED_MS));
+        if let Some(ending) = self.obstacle(was_sudden, has_lasted) {
             return self.close(ending);
         }
         if was_serving {
@@ -448,7 +452,7 @@ impl Client {
     }
 
     /// The reason why the client cannot go on with another link, if that is evident at the break.
-    fn obstacle(&mut self, was_sudden: bool, was_sound: bool) -> Option<Ending> {
+    fn obstacle(&mut self, was_sudden: bool, has_lasted: bool) -> Option<Ending> {
         if let Some(what) = self.state.unmovable {
             return Some(Ending::Unmovable(what));
         }
@@ -464,8 +468,11 @@ impl Client {
         for index in self.head..self.next {
             let request = &mut self.queue[index];
             // A command that waits for keys sees many a failover.
-            let has_only_waited = was_sound && matches!(request.kind, Kind::Blocking(_) | Kind::Wait);
-            request.breaks += u8::from(was_sudden && !request.is_refused && !has_only_waited);
+            if has_lasted && matches!(request.kind, Kind::Blocking(_) | Kind::Wait) {
+                request.breaks = 0;
+            } else {
+                request.breaks += u8::from(was_sudden && !request.is_refused);
+            }
             if request.breaks >= MOST_SENDS {
                 return Some(Ending::Repeated(self.name_at(index)));
             }

@@ -247,6 +247,16 @@ fn a_subscriber_outlasts_failovers_that_follow_each_other_closely() {
 }
 
 #[test]
+fn a_worker_outlasts_failovers_that_follow_each_other_closely() {
+    let mut bench = Bench::linked("doubt");
+    bench.send("BRPOP jobs 0");
+    for node in "bc".chars().cycle().take(100) {
+        bench.input(Input::LinkLost).pass(100).node(&opened(node, "known", "")).pass(200);
+    }
+    assert_eq!((bench.sent().ends_with("BRPOP jobs 0"), bench.ending), (true, None));
+}
+
+#[test]
 fn without_resubscribe_a_subscriber_learns_of_a_move() {
     for (command, reply, goes_on) in
         [("SUBSCRIBE a", "*3\r\n$9\r\nsubscribe\r\n$1\r\na\r\n:1\r\n", false), ("GET a", "$-1\r\n", true)]
