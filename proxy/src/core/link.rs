@@ -25,8 +25,8 @@ use super::{Client, Ending, Output, Unwaited, Watch};
 const MOST_SENDS: u8 = 4;
 /// A link that has served for this long was sound, so its break begins a new outage.
 const SOUND_MS: u64 = 1000;
-/// A blocking command whose link has served for this long was waiting, and has not caused the break.
-const WAITED_MS: u64 = 100;
+/// The same for a link whose node has refused nothing. A subscriber or a blocked client may get no reply that would end the outage.
+const UNREFUSED_MS: u64 = 100;
 /// The wait for the last replies of a node that is no master any more, if no session can tell them later.
 const GRACE_MS: u64 = 1000;
 /// The pause between two attempts begins with the shortest. Beyond the usual one it is a twentieth of the outage.
@@ -260,7 +260,7 @@ impl Client {
             Own::Info => {
                 let mut lines = value.as_bytes().unwrap_or_default().split(|byte| *byte == b'\n');
                 let run_id = lines.find_map(|line| line.strip_prefix(b"run_id:"));
-                self.identify(now_ms, run_id.map_or(self.session.address, |id| xxh3_64(id.trim_ascii())));
+                self.identify(run_id.map_or(self.session.address, |id| xxh3_64(id.trim_ascii())));
             }
         }
         self.continue_greeting(now_ms);
@@ -290,7 +290,7 @@ impl Client {
             _ => self.session.is_open = true,
         }
         if !run_id.is_empty() {
-            self.identify(now_ms, xxh3_64(&run_id));
+            self.identify(xxh3_64(&run_id));
         } else if !reply.starts_with(b"-NOAUTH") {
             encode_command(self.to_node.tail(), &["INFO", "server"]);
             greeting.awaited.push_back(Own::Info);
@@ -298,16 +298,11 @@ impl Client {
         self.rewind();
     }
 
-    fn identify(&mut self, now_ms: u64, node: u64) {
+    fn identify(&mut self, node: u64) {
         let is_new_link = matches!(&self.link, Link::Greeting(greeting) if greeting.needs_settings);
-        let is_same = self.node.replace(node) == Some(node);
         // The node has closed this subscriber, perhaps for being slow. Nothing else would tell it of the lost messages.
-        if is_same && is_new_link && self.state.is_subscribed() {
+        if self.node.replace(node) == Some(node) && is_new_link && self.state.is_subscribed() {
             self.close(Ending::Unmovable("a subscription that its node has ended"));
-        }
-        // The wait for a master begins anew with each one that is found. A subscriber may get no reply that would end it.
-        if let Some(outage) = self.outage.as_mut().filter(|_| !is_same && !self.has_left) {
-            outage.since_ms = now_ms;
         }
     }
 
@@ -432,10 +427,10 @@ impl Client {
         self.confirmations.clear();
         self.decoder = decoder();
         self.end_outage_if_sound(now_ms);
-        let lasting = self.outage.take();
-        let has_lasted =
-            lasting.is_none_or(|outage| outage.up_ms.is_some_and(|up_ms| now_ms - up_ms >= WAITED_MS));
-        if let Some(ending) = self.obstacle(was_sudden, has_lasted) {
+        let has_served =
+            |outage: &Outage| was_sudden && outage.up_ms.is_some_and(|up_ms| now_ms - up_ms >= UNREFUSED_MS);
+        let lasting = self.outage.take().filter(|outage| !has_served(outage));
+        if let Some(ending) = self.obstacle(was_sudden, lasting.is_none()) {
             return self.close(ending);
         }
         if was_serving {
@@ -452,7 +447,7 @@ impl Client {
     }
 
     /// The reason why the client cannot go on with another link, if that is evident at the break.
-    fn obstacle(&mut self, was_sudden: bool, has_lasted: bool) -> Option<Ending> {
+    fn obstacle(&mut self, was_sudden: bool, was_sound: bool) -> Option<Ending> {
         if let Some(what) = self.state.unmovable {
             return Some(Ending::Unmovable(what));
         }
@@ -468,7 +463,7 @@ impl Client {
         for index in self.head..self.next {
             let request = &mut self.queue[index];
             // A command that waits for keys sees many a failover.
-            if has_lasted && matches!(request.kind, Kind::Blocking(_) | Kind::Wait) {
+            if was_sound && matches!(request.kind, Kind::Blocking(_) | Kind::Wait) {
                 request.breaks = 0;
             } else {
                 request.breaks += u8::from(was_sudden && !request.is_refused);
