@@ -122,10 +122,11 @@ impl<K: Copy + PartialEq> View<K> {
         self.nodes.iter().any(|node| (node.listed_copy == Some(copy) || is_overlooked) && is_sound(node))
     }
 
-    /// A node's holding for comparisons. A member of an automatic set that has lost the file with its data epoch is taken to be in the
+    /// A node's holding for comparisons. The master of an automatic set that has lost the file with its epochs is taken to be in the
     /// newest history, so that its offset decides. Otherwise any spare would replace it.
     fn placed(&self, node: &Node<K>) -> Holding {
-        if !self.roster.is_automatic || node.listed_copy.is_none() || node.holding.data_epoch > 0 {
+        let was_master = node.listed_copy.is_some_and(|copy| self.roster.copies.first() == Some(&copy));
+        if !(self.roster.is_automatic && was_master && node.holding.known_epoch == 0) {
             return node.holding;
         }
         let data_epoch = self.loaded().map(|node| node.holding.data_epoch).max().unwrap_or(0);

@@ -97,11 +97,13 @@ fn sessions_do_not_count_where_their_member_may_lack_acknowledged_writes() {
 }
 
 #[test]
-fn a_member_of_an_automatic_set_that_has_lost_its_data_epoch_is_compared_by_its_offset() {
-    for (offset, fullest) in [(300, 'a'), (100, 'c')] {
+fn the_master_of_an_automatic_set_that_has_lost_its_epochs_is_compared_by_its_offset() {
+    // One that still knows its epoch has loaded data of another history.
+    for (offset, known_epoch, fullest) in [(300, 0, 'a'), (100, 0, 'c'), (300, 7, 'c')] {
         let mut view = view(&[node('a', offset), node('c', 200)]);
         (view.roster.is_automatic, view.roster.copies) = (true, vec![copy('a')]);
-        (view.nodes[0].holding.copy, view.nodes[0].holding.data_epoch) = (CopyId(1), 0);
+        view.nodes[0].holding =
+            Holding { copy: CopyId(1), known_epoch, data_epoch: 0, ..view.nodes[0].holding };
         assert_eq!(master(view.recovery(PATIENCE_MS)), Ok(fullest));
     }
 }
