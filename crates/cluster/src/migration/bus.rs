@@ -135,9 +135,10 @@ impl Host<'_> {
         slots.iter().next().is_some_and(|slot| self.bus.table.unclaimed.contains(slot))
     }
 
-    /// Whether every master that could claim slots is up.
-    pub(super) fn hears_all_masters(&self) -> bool {
-        self.bus.members.iter().all(|(_, node)| !node.is_master() || node.is_up())
+    /// A master that is down, and so may have slots of which we have not heard.
+    pub(super) fn absent_master(&self) -> Option<String> {
+        let (key, _) = self.bus.members.iter().find(|(_, node)| node.is_master() && !node.is_up())?;
+        Some(self.bus.scene().node_name(key))
     }
 
     /// The replicas that could replace this node.

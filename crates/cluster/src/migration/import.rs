@@ -245,7 +245,10 @@ pub(super) fn step(job: &mut Job, records: &mut Vec<Record>, host: &mut Host<'_>
         },
         // No master of this shard can have answered "not taken": the set would have that answer's write instead of this record.
         Phase::Inherited if job.shards.is_some() && host.bus.has_set() => job.enter(Phase::Taking(None), now),
-        Phase::Inherited if successor.is_none() => answered(job, host, Answer::Foreign),
+        Phase::Inherited if successor.is_none() => {
+            answered(job, host, Answer::Foreign);
+            return (job.phase == Phase::Inherited).then_some(Next::Wait);
+        }
         Phase::Inherited => return Some(job.ask_again(host, Verb::Offer)),
         Phase::Taking(None) => {
             job.record(Stage::Taken, records);
@@ -296,8 +299,12 @@ pub(super) fn answered(job: &mut Job, host: &Host<'_>, answer: Answer) {
                 job.enter(Phase::Taking(None), now);
             } else if job.shards.is_some() && host.is_unclaimed(&job.slots) && !is_replaced {
                 // The source has gone by the word of our set, which has ended since. It may have deleted its keys.
-                if host.hears_all_masters() {
-                    job.enter(Phase::Taking(None), now);
+                match host.absent_master() {
+                    Some(node) => {
+                        job.message =
+                            format!("Master {node} may have the slots, and is down: start it, or forget it")
+                    }
+                    None => job.enter(Phase::Taking(None), now),
                 }
             } else {
                 job.end(
