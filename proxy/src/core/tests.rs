@@ -257,6 +257,16 @@ fn a_worker_outlasts_failovers_that_follow_each_other_closely() {
 }
 
 #[test]
+fn a_master_that_keeps_restarting_and_refusing_is_not_waited_for_longer() {
+    let mut bench = Bench::linked("off");
+    bench.send("GET k");
+    for node in "bc".chars().cycle().take(30) {
+        bench.node("-LOADING Redis is loading\r\n").pass(2000).node(&opened(node, "off", ""));
+    }
+    assert_eq!(bench.ending, Some(Ending::NoMaster));
+}
+
+#[test]
 fn without_resubscribe_a_subscriber_learns_of_a_move() {
     for (command, reply, goes_on) in
         [("SUBSCRIBE a", "*3\r\n$9\r\nsubscribe\r\n$1\r\na\r\n:1\r\n", false), ("GET a", "$-1\r\n", true)]
