@@ -56,6 +56,13 @@ impl Site {
         shown
     }
 
+    /// Runs those commands of the proxy's page that begin with `start`, in the applications' folder. The terminal may be busy.
+    fn with_proxy(&self, start: &str) -> String {
+        let page = section("docs/proxy.md", "Run it");
+        let lines = Vec::from_iter(commands(&page).filter(|line| line.starts_with(start))).join("; ");
+        self.machines[YOURS].run(&["sh", "-ec", &format!("cd /tmp/redoubt-hosts/application; {lines}")])
+    }
+
     /// The host that holds the virtual IP, once the deployment has no finding.
     async fn holder(&mut self) -> usize {
         let said = self.terminals[0].repeat(STATUS).await;
@@ -123,6 +130,9 @@ async fn sentinels() {
     site.matches().await;
     site.follow(START, "Connect an application").await;
     site.follow(START, "Before you rely on it").await;
+    site.desk("sudo apt install -y /usr/local/src/packages/redoubt-proxy_*.deb").await;
+    site.with_proxy("sudo ");
+    let visits: u64 = site.with_proxy("REDISCLI_AUTH").trim().parse().unwrap();
     site.terminals[1].run("systemctl is-enabled redoubt-backup.timer").await;
     let nightly = section("docs/backups.md", "Every night");
     let nightly = Vec::from_iter(commands(&nightly).take_while(|line| *line != "[Service]")).join("\n");
@@ -148,6 +158,7 @@ async fn sentinels() {
     }
     let holder = site.holder().await;
     assert!(killed && holder != 0, "the address has moved");
+    assert_eq!(site.with_proxy("REDISCLI_AUTH").trim().parse(), Ok(visits + 1));
 
     // The node's unit makes a master hand over before it is restarted.
     site.machines[holder].run(&["systemctl", "restart", "redoubt-node@6379"]);
