@@ -294,7 +294,7 @@ const LOST: &[Rule] = &[Rule::Kept, Rule::Fresh, Rule::Fullest, Rule::Lasts];
 
 in_parts!(a_mistake_in_an_automatic_set_is_found, mistakes_automatic_set:
     ends_for_absent_replica = (1, super::ABSENT_REPLICA, &[super::Rule::Lasts]),
-    recovers_without_member = (16, super::ABSENT_MEMBER, &[super::Rule::Fullest, super::Rule::Agreement]),
+    recovers_without_member = (486, super::ABSENT_MEMBER, &[super::Rule::Fullest, super::Rule::Agreement]),
     refounds_without_member = (187, super::NEW_FILES, super::LOST),
     forgets_it = (0, super::Flaw::Node(super::Mistake::ForgetsAutomaticSet), super::LOST),
     leaves_for_any_master = (1, super::Flaw::Node(super::Mistake::LeavesForAnyMaster), super::LOST)
