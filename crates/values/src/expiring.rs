@@ -115,6 +115,6 @@ impl<T: Expiring> Timed<T> {
 }
 
 /// The memory that the expiry of its elements adds to a collection, in bytes.
-pub(crate) fn memory_of_times<T: Expiring>(value: &T, samples: usize) -> usize {
-    value.times().map_or(0, |times| size_of::<Timed<T>>() + times.memory_usage(samples))
+pub(crate) fn memory_of_times<T: Expiring>(value: &T) -> usize {
+    value.times().map_or(0, |times| size_of::<Timed<T>>() + times.memory_usage())
 }

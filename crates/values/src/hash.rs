@@ -130,12 +130,12 @@ impl Hash {
         if let Repr::Table(table) = self.repr() { Some(table.shape()) } else { None }
     }
 
-    /// The hash's memory in bytes. That of a large one is estimated from `samples` leaves (0: all of them).
-    pub fn memory_usage(&self, samples: usize) -> usize {
-        memory_of_times(self, samples)
+    /// The hash's memory in bytes. It is counted, so no samples are needed.
+    pub fn memory_usage(&self, _samples: usize) -> usize {
+        memory_of_times(self)
             + match self.repr() {
                 Repr::Packed(pack) => pack.memory_usage(),
-                Repr::Table(table) => table.memory_usage(samples),
+                Repr::Table(table) => table.memory_usage(),
             }
     }
 

@@ -113,12 +113,14 @@ impl Layout for Fields {
 pub struct HashTrie<L> {
     root: Child,
     hasher: KeyHasher,
+    /// The memory of all leaves, in bytes.
+    memory: usize,
     layout: PhantomData<L>,
 }
 
 impl<L> Clone for HashTrie<L> {
     fn clone(&self) -> Self {
-        HashTrie { root: self.root.clone(), hasher: self.hasher.clone(), layout: PhantomData }
+        HashTrie { root: self.root.clone(), hasher: self.hasher.clone(), ..*self }
     }
 }
 
@@ -214,7 +216,8 @@ impl<L: Layout> HashTrie<L> {
         let [a, b, c, d] =
             [1, 2, 3, 4].map(|round: u64| seed.wrapping_add(round).wrapping_mul(0x9E37_79B9_7F4A_7C15));
         let hasher = KeyHasher(RandomState::with_seeds(a, b, c, d));
-        HashTrie { root: Child::leaf(Leaf::new()), hasher, layout: PhantomData }
+        let leaf = Leaf::new();
+        HashTrie { memory: branch::memory_of(&leaf), root: Child::leaf(leaf), hasher, layout: PhantomData }
     }
 
     /// The number of entries in the table.
@@ -250,12 +253,16 @@ impl<L: Layout> HashTrie<L> {
         // branches that a snapshot shares.
         let change = self.root.find::<L>(&hashed).map(|found| Change::to::<L>(value, found));
         match change {
-            None => self.root.insert::<L>(&hashed, value, 0),
+            None => self.root.insert::<L>(&hashed, value, 0, &mut self.memory),
             Some(Change::Nothing) => {}
-            Some(Change::InPlace(index)) => self.root.leaf_mut(&hashed).overwrite(index, value),
+            Some(Change::InPlace(index)) => {
+                branch::change(self.root.leaf_mut(&hashed), &mut self.memory, |leaf| {
+                    leaf.overwrite(index, value)
+                })
+            }
             Some(Change::Anew) => {
-                self.root.remove::<L>(&hashed, 0);
-                self.root.insert::<L>(&hashed, value, 0);
+                self.root.remove::<L>(&hashed, 0, &mut self.memory);
+                self.root.insert::<L>(&hashed, value, 0, &mut self.memory);
             }
         }
         change.is_none()
@@ -266,7 +273,7 @@ impl<L: Layout> HashTrie<L> {
         let hashed = self.hasher.hash(key);
         let found = self.root.find::<L>(&hashed).is_some();
         if found {
-            self.root.remove::<L>(&hashed, 0);
+            self.root.remove::<L>(&hashed, 0, &mut self.memory);
         }
         found
     }
@@ -292,7 +299,9 @@ impl<L: Layout> HashTrie<L> {
 
     /// One step of defragmentation, at the leaf that holds the entry of rank `from`; see [`Mover`].
     pub fn defrag(&mut self, mover: &mut Mover, from: usize) -> Option<usize> {
-        (from < self.len()).then(|| from + self.root.defrag(mover, from)).filter(|next| *next < self.len())
+        (from < self.len())
+            .then(|| from + self.root.defrag(mover, from, &mut self.memory))
+            .filter(|next| *next < self.len())
     }
 
     /// Statistics on the table's leaves. Visits every leaf.
@@ -302,15 +311,8 @@ impl<L: Layout> HashTrie<L> {
         Shape { entries: self.len(), leaves, largest }
     }
 
-    /// The table's memory in bytes, estimated from its first `samples` leaves (0: all of them).
-    pub fn memory_usage(&self, samples: usize) -> usize {
-        let samples = if samples == 0 { usize::MAX } else { samples };
-        let (mut entries, mut bytes) = (0, 0);
-        for leaf in iter::Leaves::new(&self.root).take(samples) {
-            entries += leaf.len();
-            bytes += leaf.memory_usage() + size_of::<Child>();
-        }
-        let all = bytes as u128 * self.len() as u128 / entries.max(1) as u128;
-        size_of::<Self>() + if self.is_empty() { bytes } else { all as usize }
+    /// The table's memory in bytes.
+    pub fn memory_usage(&self) -> usize {
+        size_of::<Self>() + self.memory
     }
 }

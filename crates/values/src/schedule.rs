@@ -55,8 +55,8 @@ impl Schedule {
         self.0.defrag(mover, from)
     }
 
-    /// The schedule's memory in bytes. That of a large one is estimated from `samples` leaves (0: all of them).
-    pub fn memory_usage(&self, samples: usize) -> usize {
-        self.0.memory_usage(samples)
+    /// The schedule's memory in bytes.
+    pub fn memory_usage(&self) -> usize {
+        self.0.memory_usage(0)
     }
 }

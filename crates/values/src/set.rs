@@ -179,13 +179,13 @@ impl Set {
         if let Table(table) = self.members().get() { Some(table.shape()) } else { None }
     }
 
-    /// The set's memory in bytes. That of a large one is estimated from `samples` leaves (0: all of them).
-    pub fn memory_usage(&self, samples: usize) -> usize {
-        memory_of_times(self, samples)
+    /// The set's memory in bytes. It is counted, so no samples are needed.
+    pub fn memory_usage(&self, _samples: usize) -> usize {
+        memory_of_times(self)
             + match self.members().get() {
                 Ints(ints) => ints.memory_usage(),
                 Packed(pack) => pack.memory_usage(),
-                Table(table) => table.memory_usage(samples),
+                Table(table) => table.memory_usage(),
             }
     }
 

@@ -34,7 +34,7 @@ const HELP: &[&str] = &[
     "STATS",
     "    Show where the memory goes.",
     "USAGE <key> [SAMPLES <count>]",
-    "    Estimate the bytes that a key and its value take, judging a collection by so many of",
+    "    Estimate the bytes that a key and its value take, judging a list or a stream by so many of",
     "    its parts (5 by default, 0 for all).",
 ];
 

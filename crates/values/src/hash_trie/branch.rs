@@ -1,4 +1,6 @@
 //! The tree above the leaves: finding, inserting, removing, and the splits and merges that follow.
+//!
+//! Each change keeps `memory` up to date, which is the sum of [`memory_of`] over the table's leaves.
 
 use triomphe::Arc;
 
@@ -32,6 +34,19 @@ pub(super) enum Node {
 pub(super) struct Branch {
     starts: u64,
     children: Arc<[Child]>,
+}
+
+/// The memory of a leaf, and of its place in a branch.
+pub(super) fn memory_of(leaf: &Leaf) -> usize {
+    leaf.memory_usage() + size_of::<Child>()
+}
+
+/// Runs a change that may move `leaf` into an allocation of another size.
+#[inline(always)]
+pub(super) fn change(leaf: &mut Leaf, memory: &mut usize, change: impl FnOnce(&mut Leaf)) {
+    *memory -= memory_of(leaf);
+    change(leaf);
+    *memory += memory_of(leaf);
 }
 
 impl Child {
@@ -96,16 +111,16 @@ impl Child {
 
     /// Moves the leaf with the entry at `rank`, which must be below `count`, and the branches that begin there. Returns
     /// the number of entries from `rank` on that this has dealt with.
-    pub(super) fn defrag(&mut self, mover: &mut Mover, mut rank: usize) -> usize {
+    pub(super) fn defrag(&mut self, mover: &mut Mover, mut rank: usize, memory: &mut usize) -> usize {
         match &mut self.node {
-            Node::Leaf(leaf) => leaf.defrag(mover),
+            Node::Leaf(leaf) => change(leaf, memory, |leaf| leaf.defrag(mover)),
             Node::Branch(branch) => {
                 if rank == 0 && mover.wants(&branch.children) {
                     branch.children = branch.children.iter().cloned().collect();
                 }
                 for child in Arc::get_mut(&mut branch.children).into_iter().flatten() {
                     if rank < child.count {
-                        return child.defrag(mover, rank);
+                        return child.defrag(mover, rank, memory);
                     }
                     rank -= child.count;
                 }
@@ -115,11 +130,17 @@ impl Child {
     }
 
     /// Adds a key that is not in this subtree yet. `level` is the level this child has or would have as a branch.
-    pub(super) fn insert<L: Layout>(&mut self, hashed: &Hashed<'_>, value: &[u8], level: u32) {
+    pub(super) fn insert<L: Layout>(
+        &mut self,
+        hashed: &Hashed<'_>,
+        value: &[u8],
+        level: u32,
+        memory: &mut usize,
+    ) {
         let len = L::entry_len(hashed.key, value);
         if let Node::Leaf(leaf) = &mut self.node {
             if leaf.admits(len) {
-                leaf.push::<L>(hashed, value);
+                change(leaf, memory, |leaf| leaf.push::<L>(hashed, value));
                 self.count += 1;
                 return;
             }
@@ -129,27 +150,27 @@ impl Child {
         let slot = hashed.slot(level);
         let mut index = branch.index_of(slot);
         while branch.must_split(index, len) {
-            branch.split::<L>(index, hashed.hasher, level);
+            branch.split::<L>(index, hashed.hasher, level, memory);
             index = branch.index_of(slot);
         }
-        branch.children_mut()[index].insert::<L>(hashed, value, level + 1);
+        branch.children_mut()[index].insert::<L>(hashed, value, level + 1, memory);
         self.count += 1;
     }
 
     /// Removes a key, which must be in this subtree.
-    pub(super) fn remove<L: Layout>(&mut self, hashed: &Hashed<'_>, level: u32) {
+    pub(super) fn remove<L: Layout>(&mut self, hashed: &Hashed<'_>, level: u32, memory: &mut usize) {
         self.count -= 1;
         let branch = match &mut self.node {
             Node::Leaf(leaf) => {
                 let index = leaf.find::<L>(hashed).expect("the caller found the key");
-                return leaf.remove(index);
+                return change(leaf, memory, |leaf| leaf.remove(index));
             }
             Node::Branch(branch) => branch,
         };
         let slot = hashed.slot(level);
         let index = branch.index_of(slot);
-        branch.children_mut()[index].remove::<L>(hashed, level + 1);
-        while branch.merge(branch.index_of(slot)) {}
+        branch.children_mut()[index].remove::<L>(hashed, level + 1, memory);
+        while branch.merge(branch.index_of(slot), memory) {}
         if let [only] = branch.children()
             && matches!(only.node, Node::Leaf(_))
         {
@@ -223,17 +244,19 @@ impl Branch {
     }
 
     /// Splits the leaf at `index` in two.
-    fn split<L: Layout>(&mut self, index: usize, hasher: &KeyHasher, level: u32) {
+    fn split<L: Layout>(&mut self, index: usize, hasher: &KeyHasher, level: u32, memory: &mut usize) {
         let (first, slots) = self.span(index);
         let middle = first + slots / 2;
         let Node::Leaf(whole) = &self.children[index].node else { unreachable!("only leaves are halved") };
-        self.splice(index..index + 1, whole.halve::<L>(hasher, level, middle).map(Child::leaf));
+        let halves = whole.halve::<L>(hasher, level, middle);
+        *memory = *memory - memory_of(whole) + memory_of(&halves[0]) + memory_of(&halves[1]);
+        self.splice(index..index + 1, halves.map(Child::leaf));
         self.starts |= 1 << middle;
     }
 
     /// Joins the leaf at `index` with the leaf it was once split from, if both together are at most half full;
     /// says whether it did.
-    fn merge(&mut self, index: usize) -> bool {
+    fn merge(&mut self, index: usize, memory: &mut usize) -> bool {
         let (first, slots) = self.span(index);
         if slots == SLOTS {
             return false;
@@ -260,6 +283,7 @@ impl Branch {
         } else {
             return false;
         };
+        *memory = *memory - memory_of(one) - memory_of(other) + memory_of(&merged);
         self.starts &= !(1 << self.span(right).0);
         self.splice(left..right + 1, [Child::leaf(merged)]);
         true

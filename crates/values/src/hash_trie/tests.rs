@@ -12,6 +12,7 @@ impl<L: Layout> HashTrie<L> {
     pub(crate) fn check(&self) {
         let leaves = iter::Leaves::new(&self.root).map(|leaf| leaf.len()).sum::<usize>();
         assert_eq!(leaves, self.len());
+        assert_eq!(iter::Leaves::new(&self.root).map(branch::memory_of).sum::<usize>(), self.memory);
         self.check_child(&self.root, 0);
         let positions: Vec<u64> = self.iter().map(|(key, _)| self.hasher.hash(key).position()).collect();
         for (key, _) in self.iter() {
@@ -251,9 +252,8 @@ fn memory_stays_near_the_bytes_of_the_keys() {
     for id in 0..count {
         trie.insert(format!("member:{id:09}").as_bytes(), &[]);
     }
-    let per_key = trie.memory_usage(0) as f64 / f64::from(count);
+    let per_key = trie.memory_usage() as f64 / f64::from(count);
     assert!(per_key < 16.0 + 14.0, "{per_key} bytes for a key of 16");
-    assert!(trie.memory_usage(50).abs_diff(trie.memory_usage(0)) < trie.memory_usage(0) / 5);
 }
 
 #[test]

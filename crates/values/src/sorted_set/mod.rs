@@ -167,11 +167,11 @@ impl SortedSet {
         if let Repr::Packed(pack) = self.repr() { Some(pack) } else { None }
     }
 
-    /// The sorted set's memory in bytes. That of a large one is estimated from `samples` leaves (0: all of them).
-    pub fn memory_usage(&self, samples: usize) -> usize {
+    /// The sorted set's memory in bytes. It is counted, so no samples are needed.
+    pub fn memory_usage(&self, _samples: usize) -> usize {
         match self.repr() {
             Repr::Packed(pack) => pack.memory_usage(),
-            Repr::Tree(tree) => tree.memory_usage(samples),
+            Repr::Tree(tree) => tree.memory_usage(),
         }
     }
 

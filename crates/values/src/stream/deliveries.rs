@@ -23,7 +23,7 @@ fn delivery(pending: &Pending) -> Delivery {
     (pending.delivered_ms, pending.id)
 }
 
-/// What the order of deliveries needs besides the list of pending entries.
+/// An index that gives a group's pending entries in the order of their delivery.
 #[derive(Clone, Debug)]
 pub(super) struct Deliveries {
     strays: Sorted<Delivery>,

@@ -235,18 +235,9 @@ impl Ranked {
         self.store.scan(cursor, count.max(1), visit)
     }
 
-    /// The set's memory in bytes, estimated from its first `samples` leaves (0: all of them).
-    pub fn memory_usage(&self, samples: usize) -> usize {
-        let samples = if samples == 0 { usize::MAX } else { samples };
-        let (mut members, mut bytes, mut taken) = (0, 0, 0);
-        while members < self.len() && taken < samples {
-            let Some((leaf, _)) = self.locate(members) else { break };
-            members += leaf.len();
-            bytes += leaf.memory_usage() + size_of::<Child>();
-            taken += 1;
-        }
-        let leaves = bytes as u128 * self.len() as u128 / members.max(1) as u128;
-        size_of::<Self>() + leaves as usize + self.store.memory_usage()
+    /// The set's memory in bytes.
+    pub fn memory_usage(&self) -> usize {
+        size_of::<Self>() + self.store.memory_usage()
     }
 
     /// The leaf that holds a rank, and the index in it.

@@ -12,7 +12,7 @@ use triomphe::Arc;
 use super::index::Index;
 use super::leaf::{Leaf, MAX_BYTES, MAX_MEMBERS};
 use super::pages::Pages;
-use super::{Member, tag_of};
+use super::{Child, Member, tag_of};
 use crate::bytes::hash_of;
 use crate::memory::defrag::in_two_parts;
 use crate::memory::{Ahead, prefetch, prefetch_whole};
@@ -33,6 +33,24 @@ impl Slot {
             Slot::Free { .. } => unreachable!("only leaves in use are named"),
         }
     }
+
+    /// The memory of the slot's leaf, and of its place in a branch.
+    #[inline]
+    fn memory_usage(&self) -> usize {
+        match self {
+            Slot::Leaf(leaf) => leaf.memory_usage() + size_of::<Child>(),
+            Slot::Free { .. } => 0,
+        }
+    }
+
+    /// Runs a change of the slot, and keeps the total `memory` of all slots up to date.
+    #[inline(always)]
+    fn change<T>(&mut self, memory: &mut usize, change: impl FnOnce(&mut Slot) -> T) -> T {
+        *memory -= self.memory_usage();
+        let result = change(self);
+        *memory += self.memory_usage();
+        result
+    }
 }
 
 /// A member that was found: its leaf, its index there, and its score.
@@ -51,6 +69,8 @@ pub(super) struct Store {
     index: Index,
     /// The number of members in all leaves.
     len: usize,
+    /// The memory of all leaves, in bytes.
+    memory: usize,
     hasher: RandomState,
 }
 
@@ -60,7 +80,7 @@ impl Store {
         let [a, b, c, d] =
             [5, 6, 7, 8].map(|round: u64| seed.wrapping_add(round).wrapping_mul(0x9E37_79B9_7F4A_7C15));
         let hasher = RandomState::with_seeds(a, b, c, d);
-        Store { slots: Pages::new(), free: None, index: Index::new(), len: 0, hasher }
+        Store { slots: Pages::new(), free: None, index: Index::new(), len: 0, memory: 0, hasher }
     }
 
     /// The number of members in all leaves.
@@ -84,11 +104,12 @@ impl Store {
         self.slots.get(id as usize).leaf()
     }
 
-    fn leaf_mut(&mut self, id: u32) -> &mut Leaf {
-        match self.slots.get_mut(id as usize) {
-            Slot::Leaf(leaf) => unshared(leaf),
+    #[inline(always)]
+    fn change_leaf(&mut self, id: u32, change: impl FnOnce(&mut Leaf)) {
+        self.slots.get_mut(id as usize).change(&mut self.memory, |slot| match slot {
+            Slot::Leaf(leaf) => change(unshared(leaf)),
             Slot::Free { .. } => unreachable!("only leaves in use are named"),
-        }
+        });
     }
 
     /// Finds a member: its leaf, its index there, and its score.
@@ -128,7 +149,7 @@ impl Store {
 
     /// Adds a new member to leaf `id`, which has room, before the one at `at`.
     pub(super) fn insert(&mut self, id: u32, at: usize, new: &Member<'_>) {
-        self.leaf_mut(id).insert(at, new);
+        self.change_leaf(id, |leaf| leaf.insert(at, new));
         self.enter(new, id);
     }
 
@@ -150,10 +171,11 @@ impl Store {
 
     /// Moves a member to its new position within the same leaf.
     pub(super) fn move_within(&mut self, old: Found, new: &Member<'_>) {
-        let leaf = self.leaf_mut(old.id);
-        leaf.remove(old.at);
-        let to = leaf.count_before(&new.place());
-        leaf.insert(to, new);
+        self.change_leaf(old.id, |leaf| {
+            leaf.remove(old.at);
+            let to = leaf.count_before(&new.place());
+            leaf.insert(to, new);
+        });
     }
 
     /// Removes a member. Its leaf may be left empty.
@@ -167,7 +189,7 @@ impl Store {
     pub(super) fn take_out(&mut self, old: Found) {
         self.len -= 1;
         if self.leaf(old.id).len() > 1 {
-            self.leaf_mut(old.id).remove(old.at);
+            self.change_leaf(old.id, |leaf| leaf.remove(old.at));
         } else {
             // Replace the leaf by an empty one: a huge member that a snapshot shares need not be copied to be dropped.
             self.replace(old.id, Leaf::join(&[]));
@@ -232,20 +254,31 @@ impl Store {
         })
     }
 
-    /// The memory in bytes of the index, and of the structures between it and the leaves.
+    /// The memory in bytes of the leaves, of the index, and of the structures between them.
     pub(super) fn memory_usage(&self) -> usize {
-        self.index.memory_usage() + self.slots.memory_usage()
+        self.memory + self.index.memory_usage() + self.slots.memory_usage()
+    }
+
+    /// Panics unless the count of the leaves' memory is right.
+    #[cfg(test)]
+    pub(super) fn check_memory(&self) {
+        assert_eq!(
+            (0..self.slots.len()).map(|id| self.slots.get(id).memory_usage()).sum::<usize>(),
+            self.memory
+        );
     }
 
     /// One step of defragmentation: the leaves come first, then the index.
     pub(super) fn defrag(&mut self, mover: &mut Mover, from: usize) -> Option<usize> {
         in_two_parts(from, self.slots.len(), |is_second, from| match is_second {
             false => self.slots.defrag(mover, from, |slot, mover| {
-                if let Slot::Leaf(leaf) = slot
-                    && let Some(leaf) = mover.chunk(leaf)
-                {
-                    leaf.defrag(mover);
-                }
+                slot.change(&mut self.memory, |slot| {
+                    if let Slot::Leaf(leaf) = slot
+                        && let Some(leaf) = mover.chunk(leaf)
+                    {
+                        leaf.defrag(mover);
+                    }
+                });
             }),
             true => self.index.defrag(mover, from),
         })
@@ -255,10 +288,11 @@ impl Store {
     fn name(&mut self, leaf: Leaf) -> u32 {
         let slot = Slot::Leaf(Arc::new(leaf));
         let Some(id) = self.free else {
+            self.memory += slot.memory_usage();
             self.slots.push(slot);
             return u32::try_from(self.slots.len() - 1).expect("memory does not hold 2^32 leaves");
         };
-        match std::mem::replace(self.slots.get_mut(id as usize), slot) {
+        match self.put(id, slot) {
             Slot::Free { next } => self.free = next,
             Slot::Leaf(_) => unreachable!("the number was free"),
         }
@@ -266,12 +300,17 @@ impl Store {
     }
 
     fn replace(&mut self, id: u32, leaf: Leaf) {
-        *self.slots.get_mut(id as usize) = Slot::Leaf(Arc::new(leaf));
+        self.put(id, Slot::Leaf(Arc::new(leaf)));
+    }
+
+    /// Fills a slot, and returns what it held.
+    fn put(&mut self, id: u32, new: Slot) -> Slot {
+        self.slots.get_mut(id as usize).change(&mut self.memory, |slot| std::mem::replace(slot, new))
     }
 
     /// Frees the number of an empty leaf.
     pub(super) fn free(&mut self, id: u32) {
-        *self.slots.get_mut(id as usize) = Slot::Free { next: self.free };
+        self.put(id, Slot::Free { next: self.free });
         self.free = Some(id);
     }
 }

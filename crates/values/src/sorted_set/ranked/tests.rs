@@ -22,6 +22,7 @@ fn check(set: &Ranked, model: &Model) {
     let back: Model = set.range(0..set.len()).rev().map(|(member, score)| (score, member.to_vec())).collect();
     assert!(back.iter().rev().eq(model));
     check_children(set, &set.root, true);
+    set.store.check_memory();
     for (rank, (score, member)) in model.iter().enumerate().step_by(model.len() / 50 + 1) {
         assert_eq!(set.score(member), Some(*score));
         assert_eq!(set.count_before(&Bound::before(*score, member)), rank);
@@ -164,7 +165,7 @@ fn a_member_takes_28_bytes_besides_itself_at_most() {
         ("equal", |_| 0.0),
     ];
     for (name, score) in orders {
-        let beside = filled(COUNT, score).memory_usage(0) as f64 / COUNT as f64 - 20.0;
+        let beside = filled(COUNT, score).memory_usage() as f64 / COUNT as f64 - 20.0;
         println!("{name}: {beside:.1} bytes a member");
         assert!(beside < 28.0, "{name}: {beside:.1} bytes a member");
     }
@@ -178,7 +179,7 @@ fn memory_follows_the_number_of_members_down() {
             set.remove(format!("member:{number:013}").as_bytes());
         }
     }
-    let beside = set.memory_usage(0) as f64 / 2000.0 - 20.0;
+    let beside = set.memory_usage() as f64 / 2000.0 - 20.0;
     assert!(beside < 40.0, "{beside:.1} bytes a member");
 }
 
