@@ -84,6 +84,8 @@ struct Slots {
     counts: SlotCounts,
     hidden: Option<Box<Hidden>>,
     expiring: ExpiringSlots,
+    /// The sum of [`Table::bucket_bytes`].
+    bucket_bytes: usize,
 }
 
 /// Tracks the keys with an expiry in all slots, hidden ones included.
@@ -123,6 +125,7 @@ impl Database {
                 counts: SlotCounts::new(),
                 hidden: None,
                 expiring: ExpiringSlots::default(),
+                bucket_bytes: 0,
             }),
         };
         Database { tables, schedules: Schedules::new(&hasher), blessed: Blessed::new(&hasher), hasher }
@@ -231,6 +234,8 @@ impl Database {
         for slot in taken.into_iter().map(usize::from) {
             let table = to.tables.get_or_make(slot, &self.hasher);
             std::mem::swap(table, from.tables.get_or_make(slot, &self.hasher));
+            from.bucket_bytes -= table.bucket_bytes();
+            to.bucket_bytes += table.bucket_bytes();
             if table.expiring() > 0 {
                 from.expiring.keys -= table.expiring();
                 from.expiring.slots.remove(slot);
@@ -324,7 +329,9 @@ impl Database {
                 let slot = slot_of(hash);
                 slots.counts_of(slot).increment(slot);
                 let (table, expires) = (slots.tables.get_or_make(slot, &self.hasher), object.expires());
+                slots.bucket_bytes -= table.bucket_bytes();
                 table.insert(hash, object);
+                slots.bucket_bytes += table.bucket_bytes();
                 if expires {
                     slots.expiring.count(slot, table, true);
                 }
@@ -340,7 +347,8 @@ impl Database {
             Tables::BySlot(slots) => {
                 let slot = slot_of(hash);
                 let table = slots.tables.get_mut(slot)?;
-                let object = table.remove(hash, key)?;
+                let (before, object) = (table.bucket_bytes(), table.remove(hash, key)?);
+                slots.bucket_bytes = slots.bucket_bytes - before + table.bucket_bytes();
                 if object.expires() {
                     slots.expiring.count(slot, table, false);
                 }
@@ -480,9 +488,12 @@ impl Database {
         }
     }
 
-    /// The bytes that the tables use besides their objects. Visits every table, so it is meant for reports.
+    /// The bytes that the tables use besides their objects. That of slots leaves out the bit for each bucket that marks expiries.
     pub fn memory_overhead(&self) -> usize {
-        self.each_table().map(Table::memory_overhead).sum()
+        match &self.tables {
+            Tables::One(table) => table.memory_overhead(),
+            Tables::BySlot(slots) => slots.bucket_bytes,
+        }
     }
 
     /// Statistics on the tables' shape. Visits every bucket, for DEBUG HTSTATS.

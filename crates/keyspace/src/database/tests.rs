@@ -61,6 +61,9 @@ proptest! {
             db.sample_expiring(0, usize::MAX, |_| sampled += 1);
             prop_assert_eq!(sampled, db.expiring());
             prop_assert_eq!(db.stats().len, model.len());
+            if layout == Layout::BySlot {
+                prop_assert_eq!(db.memory_overhead(), db.each_table().map(Table::bucket_bytes).sum::<usize>());
+            }
             prop_assert!(model.keys().all(|key| db.find(db.hash(key), key).is_some()));
             let seen: BTreeSet<_> = scanned(&db).into_iter().collect();
             prop_assert!(seen.iter().eq(model.keys()));

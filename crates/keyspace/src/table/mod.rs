@@ -317,7 +317,13 @@ impl Table {
 
     /// The bytes that the table uses besides its objects.
     pub fn memory_overhead(&self) -> usize {
-        self.segments.bytes() + self.children * size_of::<Bucket>() + self.expiring_buckets.bytes()
+        self.bucket_bytes() + self.expiring_buckets.bytes()
+    }
+
+    /// The bytes of the buckets. In a table without reserved room, only an insertion or a removal changes them.
+    #[inline]
+    pub fn bucket_bytes(&self) -> usize {
+        self.segments.bytes() + self.children * size_of::<Bucket>()
     }
 
     /// Records that the chain at `index` has gained or lost an object with an expiry.
