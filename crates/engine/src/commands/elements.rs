@@ -305,9 +305,9 @@ pub(super) fn time_left<T: Collection>(
     let unit_ms = if matches!(unit, Expire::Ex | Expire::ExAt) { 1000 } else { 1 };
     reply.array(names.len());
     for name in names {
-        reply.integer(match value.filter(|value| value.contains(name)).map(|value| value.expiry_ms(name)) {
-            Some(None) => NO_EXPIRY,
-            Some(Some(at_ms)) if at_ms >= now_ms => (at_ms - base_ms + unit_ms - 1) / unit_ms,
+        reply.integer(match value.and_then(|value| value.expiry_ms(name)) {
+            None if value.is_some_and(|value| value.contains(name)) => NO_EXPIRY,
+            Some(at_ms) if at_ms >= now_ms => (at_ms - base_ms + unit_ms - 1) / unit_ms,
             _ => NO_ELEMENT,
         });
     }
