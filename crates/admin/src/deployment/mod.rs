@@ -321,7 +321,7 @@ impl Deployment {
         let why = if !master.member.is_redoubt() {
             "it does not run Redoubt. Move it to a redoubt-node"
         } else if !master.member.info.takes_automatic_set() {
-            if master.member.info.maxmemory_policy.starts_with("allkeys") && !master.member.info.aof_enabled {
+            if master.member.info.insync_cache {
                 "it is a cache, and needs none"
             } else {
                 "it has `target-sync-replicas 0`. `redoubtctl config set target-sync-replicas 1` turns an in-sync set on"

@@ -94,6 +94,7 @@ record! {
         String: insync_copy, insync_set, insync_wanted, insync_auto;
         Option<u64>: insync_replicas, insync_zones;
         u64: insync_epoch;
+        bool: insync_cache;
         Option<u64>: master_data_time_ms;
         u64: master_moving_slots;
         Option<Raise>: set_raised;

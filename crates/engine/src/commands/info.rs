@@ -38,6 +38,7 @@ const SECTIONS: &[(&str, &str, bool, Section)] = &[
         cx.replication_info().format(&mut out.text);
         out.text.push_str(&cx.replication().feed.insync.status().to_string());
         out.text.extend(cx.is_blank().then_some("insync_blank:1\r\n"));
+        out.text.extend(cx.config().is_cache().then_some("insync_cache:1\r\n"));
         standby(cx, out);
     }),
     ("cpu", "CPU", true, cpu),

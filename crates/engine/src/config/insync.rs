@@ -49,7 +49,7 @@ impl Config {
     }
 
     /// Whether the node may evict any key, and keeps none on disk.
-    fn is_cache(&self) -> bool {
+    pub(crate) fn is_cache(&self) -> bool {
         use MaxmemoryPolicy::{AllkeysLfu, AllkeysLru, AllkeysRandom};
         matches!(self.maxmemory_policy, AllkeysLru | AllkeysLfu | AllkeysRandom)
             && self.save.is_empty()

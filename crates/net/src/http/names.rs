@@ -376,6 +376,7 @@ const LEFT_OUT: &[&str] = &[
     "slave_read_only",
     "master_replid2",
     "insync_blank",
+    "insync_cache",
     "insync_copy",
     "insync_set",
     "insync_wanted",
