@@ -102,6 +102,34 @@ async fn the_times_of_members_are_deferred_during_a_move_and_restored_at_its_end
 }
 
 #[tokio::test]
+async fn with_peers_a_cut_over_reads_no_set_of_a_source_whose_members_cannot_expire() {
+    let scratch = scratch();
+    let source = alone(&scratch, "source", &peer("redis-8.8"), &[]).await;
+    let target = alone(&scratch, "target", &node(), &[]).await;
+    send(&source, "SADD s a b; HSETEX h EX 9000 FIELDS 1 f v").await;
+    move_to(&source, &target, "--cut-over").await.ends(0, &[SWITCH]);
+    let calls = target.info("commandstats").await.unwrap();
+    assert!(calls.contains_key("cmdstat_hpexpiretime"), "{calls:?}");
+    assert!(!calls.contains_key("cmdstat_spexpiretime"), "{calls:?}");
+}
+
+#[tokio::test]
+async fn with_peers_a_resumed_move_asks_an_older_target_for_no_times_of_members() {
+    let scratch = scratch();
+    let source = alone(&scratch, "source", &node(), &[]).await;
+    let target = alone(&scratch, "target", &peer("redis-8.8"), &[]).await;
+    send(&source, "SADD s a; SADD t b; SET expiring 1 EX 9000").await;
+    Moving::following(&source, &target, "").await.kill().await;
+    // This cut-over fails in its last step, after it has restored the times.
+    send(&target, "ACL SETUSER default -unlink").await;
+    move_to(&source, &target, "--cut-over").await.ends(1, &["NOPERM"]);
+    send(&target, "ACL SETUSER default +unlink").await;
+    send(&source, "SUNIONSTORE u s t").await;
+    move_to(&source, &target, "--cut-over").await.ends(0, &[SWITCH]);
+    assert_eq!(target.ask::<u64>(&["SCARD", "u"]).await.unwrap(), 2);
+}
+
+#[tokio::test]
 async fn the_stream_of_redis_8_10_is_moved() {
     let scratch = scratch();
     let (master, target) = pair(&scratch).await;
