@@ -1,4 +1,4 @@
-//! What a successor can learn from the notes in a real master's stream.
+//! These tests replay a real master's stream, and check what a successor learns from the sessions' notes in it.
 
 use rand::SeedableRng;
 use rand::rngs::StdRng;

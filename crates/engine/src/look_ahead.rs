@@ -38,8 +38,11 @@ impl Batch<'_> {
     pub fn look_ahead(&mut self, pipeline: &Pipeline, pending: &[u8]) {
         self.engine.dataset.keyspace.forget_ahead();
         let session = self.session.as_ref().expect("a batch holds its session until it is dropped");
-        // A proxy's batch begins with a frame, which is no command.
-        let frames = usize::from(session.binding.is_some());
+        // A proxy's batch may begin with a frame, which is no command.
+        let is_unknown = |name| called(session, name).is_none();
+        let begins_with_frame = session.binding.is_some()
+            && pipeline.requests(pending).next().and_then(|request| request.arg(0)).is_some_and(is_unknown);
+        let frames = usize::from(begins_with_frame);
         let requests = || pipeline.requests(pending).skip(frames);
         let Some(first) = requests().next().filter(|_| pipeline.len() > frames + 1) else { return };
         let Some(command) = first.arg(0).and_then(|name| called(session, name)) else { return };
@@ -65,8 +68,8 @@ impl Batch<'_> {
             Some(ValueRef::Hash(hash)) => hash.prefetch(&each_arg(2)),
             Some(ValueRef::SortedSet(set)) => match name {
                 "zadd" => set.prefetch(&each_arg(3), scores()),
-                "zincrby" => set.prefetch(&each_arg(3), std::iter::empty()),
-                "zscore" | "zrank" | "zrevrank" | "zrem" => set.prefetch(&each_arg(2), std::iter::empty()),
+                "zincrby" => set.prefetch_members(&each_arg(3)),
+                "zscore" | "zrank" | "zrevrank" | "zrem" => set.prefetch_members(&each_arg(2)),
                 "zrangebyscore" | "zrevrangebyscore" | "zcount" => set.prefetch(&[], scores()),
                 _ => {}
             },

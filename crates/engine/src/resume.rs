@@ -119,6 +119,7 @@ impl Engine {
 
     /// Counts the command of a bound connection that has just been answered with `reply`. If it has changed something since `mark`,
     /// [`Engine::note_writes`] has to follow. The reply is `None` if the driver has yet to complete it.
+    #[inline]
     pub(crate) fn count_for_session(
         &mut self,
         session: &mut Session,
@@ -141,6 +142,9 @@ impl Engine {
     }
 
     fn has_written(&self, command: &Command, mark: &Mark, reply: Option<&[u8]>) -> bool {
+        if command.is_plain_read {
+            return false;
+        }
         // A read or a queued command adds only expiries and evictions to the stream, which are no work of its own.
         let may_change = command.has(Flags::WRITE) || command.runs_script() || command.spec.name == "exec";
         // A refused command may have evicted keys before. A script may have written, whatever its error says.

@@ -32,8 +32,11 @@ const GRACE_MS: u64 = 1000;
 /// The pause between two attempts begins with the shortest. Beyond the usual one it is a twentieth of the outage.
 const SHORTEST_PAUSE_MS: u64 = 5;
 const USUAL_PAUSE_MS: u64 = 40;
-/// The time after which a node without sessions is asked again. It may have an in-sync set by then.
-const CHECK_AGAIN_MS: u64 = 10_000;
+/// The first and the longest time after which a node without sessions is asked again. Its writes may have been paused, and it may
+/// get an in-sync set.
+const CHECK_AGAIN_MS: (u64, u64) = (50, 10_000);
+/// Reads take the proxy's position along only once it has more replies than this to confirm.
+const LAZY_BYTES: usize = 4 << 10;
 /// An idle proxy confirms replies once it has more than this, so that the nodes can drop them.
 const CONFIRM_BYTES: usize = 16 << 10;
 /// The push that empties a client's cache.
@@ -116,6 +119,8 @@ pub(super) struct Session {
     pub unconfirmed_bytes: usize,
     /// The time from which the link's node has to be asked for a session.
     pub check_ms: Option<u64>,
+    /// The time from the next refusal of a session to the question after it.
+    check_pause_ms: u64,
     /// The number that stands for the link's address.
     address: u64,
 }
@@ -130,12 +135,18 @@ impl Session {
             last_unkept: 0,
             unconfirmed_bytes: 0,
             check_ms: Some(0),
+            check_pause_ms: CHECK_AGAIN_MS.0,
             address: 0,
         }
     }
 
     pub fn should_confirm(&self) -> bool {
         self.is_open && self.unconfirmed_bytes > CONFIRM_BYTES
+    }
+
+    /// Whether the position has to go before a request with this effect. A write's note has all replies that are not confirmed.
+    pub fn needs_position(&self, effect: Effect) -> bool {
+        self.is_open && (effect != Effect::None || self.unconfirmed_bytes > LAZY_BYTES)
     }
 
     fn abandon(&mut self) {
@@ -222,7 +233,8 @@ impl Client {
     }
 
     pub(super) fn is_check_due(&self, now_ms: u64) -> bool {
-        let may_ask = self.next == 0 || self.session.check_ms == Some(0);
+        // A connection that cannot move has no use for a session, and a question could part CLIENT CACHING from its read.
+        let may_ask = (self.next == 0 && self.state.unmovable.is_none()) || self.session.check_ms == Some(0);
         let is_listening = !self.state.is_resp3 && self.state.is_subscribed();
         self.session.check_ms.is_some_and(|due_ms| due_ms <= now_ms)
             && may_ask
@@ -275,7 +287,11 @@ impl Client {
         let Opened { run_id, verdict } =
             Opened::parse(value).unwrap_or(Opened { run_id: Vec::new(), verdict: Verdict::Off });
         let is_lasting = run_id.is_empty() && !reply.starts_with(b"-BUSY");
-        self.session.check_ms = (verdict == Verdict::Off && !is_lasting).then_some(now_ms + CHECK_AGAIN_MS);
+        let ((first_ms, longest_ms), pause_ms) = (CHECK_AGAIN_MS, self.session.check_pause_ms);
+        (self.session.check_ms, self.session.check_pause_ms) = match verdict == Verdict::Off && !is_lasting {
+            true => (Some(now_ms + pause_ms), longest_ms.min(2 * pause_ms)),
+            false => (None, first_ms),
+        };
         let mut recovered = 0;
         match &verdict {
             Verdict::Known(replies) => recovered = self.take_kept(replies),
@@ -335,6 +351,10 @@ impl Client {
             self.outputs.push_back(Output::Moved { recovered, repeated });
             if !self.planted.is(Mistake::ForgetsSettings) {
                 greeting.awaited.resize(self.state.encode_rest(self.to_node.tail()), Own::Setting);
+            }
+            // The node counts the settings too, which have no numbers here.
+            if self.session.is_open {
+                self.send_position();
             }
             // The new node does not know of the reads whose replies it has only kept.
             self.flush_cache();

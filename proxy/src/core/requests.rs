@@ -192,7 +192,9 @@ impl Client {
             if kind == Kind::Wait && self.unwaited == Unwaited::Elsewhere {
                 return self.close(Ending::Unmovable("the offset for WAIT"));
             }
-            if self.session.is_open && !std::mem::replace(&mut is_positioned, true) {
+            if self.session.needs_position(self.queue[self.next].effect)
+                && !std::mem::replace(&mut is_positioned, true)
+            {
                 self.send_position();
             }
             self.send_next(now_ms);
@@ -207,7 +209,7 @@ impl Client {
             && self.with_args(index, |args| args[0].eq_ignore_ascii_case(b"reset"))
     }
 
-    fn send_position(&mut self) {
+    pub(super) fn send_position(&mut self) {
         let mut position = self.position();
         if self.planted.is(Mistake::ConfirmsUnanswered) {
             position.received = position.next - 1;

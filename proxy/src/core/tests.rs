@@ -200,6 +200,50 @@ fn a_master_that_loses_its_set_amid_the_greeting_is_asked_again() {
 }
 
 #[test]
+fn a_node_without_sessions_is_asked_again_soon_and_then_ever_more_rarely() {
+    let mut bench = Bench::linked("off");
+    assert_eq!(bench.pass(50).send("INCR n").sent(), "HELLO 2");
+    assert_eq!(bench.node(&opened('a', "off", "")).node(":1\r\n").sent(), "INCR n");
+    assert_eq!(bench.pass(50).send("INCR n").node(":2\r\n").sent(), "INCR n");
+    assert_eq!(bench.pass(50).send("INCR n").sent(), "HELLO 2");
+    bench.node(&opened('a', "doubt", "")).told();
+    assert_eq!(bench.fail_over("known", ":3\r\n").told(), ":3\r\n");
+}
+
+#[test]
+fn the_position_goes_before_a_write_and_before_reads_only_now_and_then() {
+    let mut bench = Bench::linked("doubt");
+    let mut has_position = |command: &str, reply: &str| {
+        let has_position =
+            bench.send(command).client.to_node.bytes().starts_with(b"*4\r\n$15\r\nREDOUBT.SESSION");
+        bench.node(reply).sent();
+        has_position
+    };
+    assert!(!has_position("GET a", &format!("+{}\r\n", "x".repeat(5000))));
+    assert!(has_position("GET a", ":1\r\n"));
+    assert!(!has_position("GET a", ":1\r\n"));
+    assert!(has_position("INCR a", ":2\r\n"));
+}
+
+#[test]
+fn the_settings_on_a_new_link_do_not_shift_the_numbers_of_reads() {
+    let mut bench = Bench::linked("doubt");
+    bench.send("SELECT 1").node("+OK\r\n").send("EVAL_RO x 0").fail_over("known", "").node("+OK\r\n");
+    let mut expected = Vec::new();
+    for line in ["SELECT 1", "REDOUBT.SESSION at 3 4", "EVAL_RO x 0"] {
+        encode_command(&mut expected, &Vec::from_iter(line.split(' ')));
+    }
+    assert_eq!(bench.client.to_node.bytes().escape_ascii().to_string(), expected.escape_ascii().to_string());
+}
+
+#[test]
+fn no_question_comes_between_client_caching_and_its_read() {
+    let mut bench = Bench::linked("off");
+    bench.send("CLIENT CACHING yes").node("+OK\r\n").sent();
+    assert_eq!(bench.pass(20_000).send("GET k").sent(), "GET k");
+}
+
+#[test]
 fn a_replica_gets_no_request() {
     let mut bench = Bench::new();
     bench.send("GET k").node("*2\r\n+role\r\n+replica\r\n-ERR unknown command\r\n");

@@ -36,17 +36,14 @@ impl Effects {
 
     /// Counts the units that have ended since `mark` among those that need a note, and returns their length in the stream.
     pub(crate) fn need_note(&mut self, mut mark: Mark) -> u64 {
-        if !self.wanted || self.own {
-            self.unnoted.get_or_insert(mark);
-            return 0;
-        }
+        let is_sent = self.wanted && !self.own;
         let has_stamp = mark.has_stamp_ready && !self.stamper.is_ready() && self.last_stamp.start == mark.len;
-        if has_stamp && self.unnoted.is_none() {
+        if is_sent && has_stamp && self.unnoted.is_none() {
             // A replica that has the stamp and no more must still know that the command has not run.
             (mark.len, mark.offset) = (self.last_stamp.end, mark.offset + self.last_stamp.len() as u64);
         }
         self.unnoted.get_or_insert(mark);
-        self.offset.saturating_sub(mark.offset)
+        if is_sent { self.offset.saturating_sub(mark.offset) } else { 0 }
     }
 
     #[inline]

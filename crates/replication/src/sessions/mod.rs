@@ -107,12 +107,14 @@ pub struct Binding {
 
 impl Binding {
     /// Counts a command that has changed nothing. Its reply is `None` if that cannot be kept.
+    #[inline]
     pub fn answered(&mut self, reply: Option<&[u8]>) {
         debug_assert!(self.lengths.is_empty(), "only writes share a note");
         self.was_refused |= reply.is_some_and(is_refusal);
         self.add(reply, READ_BYTES);
     }
 
+    #[inline]
     fn add(&mut self, reply: Option<&[u8]>, most_bytes: usize) {
         match reply {
             Some(reply) if reply.len() <= most_bytes => {

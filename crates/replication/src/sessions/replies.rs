@@ -11,8 +11,8 @@ pub(super) struct Replies {
 }
 
 impl Replies {
-    /// The capacity that an empty value keeps.
-    const KEPT_BYTES: usize = 1024;
+    /// The least and the most capacity that an emptied value keeps. Between them, that is what its last replies have needed.
+    const KEPT_BYTES: (usize, usize) = (1 << 10, 16 << 10);
 
     /// No replies, before the command `next`.
     pub fn before(next: u64) -> Replies {
@@ -28,11 +28,13 @@ impl Replies {
     }
 
     /// The bytes that the replies take in a note.
+    #[inline]
     pub fn size(&self) -> usize {
         self.bytes.len() + 4 * self.lengths.len()
     }
 
     /// Adds the next reply, which is shorter than 4 GiB.
+    #[inline]
     pub fn push(&mut self, reply: &[u8]) {
         self.lengths.push_back(reply.len() as u32);
         self.bytes.extend(reply);
@@ -50,7 +52,8 @@ impl Replies {
         let bytes = self.lengths.drain(..count).map(|length| length as usize).sum::<usize>();
         self.bytes.drain(..bytes);
         self.first += count as u64;
-        if self.lengths.is_empty() && self.bytes.capacity() > Self::KEPT_BYTES {
+        let (least, most) = Self::KEPT_BYTES;
+        if self.lengths.is_empty() && self.bytes.capacity() > (2 * bytes).clamp(least, most) {
             *self = Replies::before(self.first);
         }
     }
@@ -64,6 +67,7 @@ impl Replies {
     }
 
     /// Drops the oldest replies until the rest take at most `bytes`.
+    #[inline]
     pub fn limit_to(&mut self, bytes: usize) {
         while self.size() > bytes {
             self.forget_before(self.first + 1);

@@ -239,6 +239,11 @@ impl SortedSet {
         }
     }
 
+    /// Prefetches a few members, for lookups that will follow.
+    pub fn prefetch_members(&self, members: &[&[u8]]) {
+        self.prefetch(members, std::iter::empty());
+    }
+
     /// The rank and the score of a member.
     pub fn rank(&self, member: &[u8]) -> Option<(usize, f64)> {
         let score = self.score(member)?;
