@@ -152,7 +152,8 @@ impl Engine {
         us: u64,
         reply_bytes: usize,
     ) {
-        if us >= STALL_MS * 1000 {
+        // A transaction is named only if none of its commands is.
+        if us >= STALL_MS * 1000 && (command.spec.name != "exec" || self.figures.slow_command.is_none()) {
             let (command, client) =
                 (command.full_name.to_uppercase().replace('|', " "), session.addr.to_string());
             self.figures.slow_command = Some(Event::SlowCommand { command, client, duration_ms: us / 1000 });

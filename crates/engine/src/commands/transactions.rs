@@ -57,7 +57,7 @@ fn exec(cx: &mut Cx<'_>, _args: &[&[u8]], reply: &mut Reply) -> Handled {
     // End the watches first: the transaction's own changes must not abort the next one.
     cx.unwatch_all();
     let tx = std::mem::take(&mut cx.session.tx);
-    cx.sample_as_one_command(|cx| cx.run_queue(&tx.queue, reply))
+    cx.run_queue(&tx.queue, reply)
 }
 
 /// WATCH key …

@@ -21,6 +21,23 @@ fn a_lock_behind_a_slow_command_gets_its_whole_time() {
 }
 
 #[test]
+fn a_slow_transaction_of_quicker_commands_is_named() {
+    use std::sync::atomic::AtomicU64;
+    use std::sync::atomic::Ordering::Relaxed;
+    static NOW_NS: AtomicU64 = AtomicU64::new(0);
+    let mut h = Harness::new();
+    h.engine.driver.ticks = || NOW_NS.fetch_add(100_000_000, Relaxed);
+    for line in ["MULTI"].into_iter().chain(["INCR n"; 6]).chain(["EXEC"]) {
+        h.run(line);
+    }
+    let noted = h.engine.figures.slow_command.take();
+    assert!(
+        matches!(&noted, Some(redoubt_history::Event::SlowCommand { command, .. }) if command == "EXEC"),
+        "{noted:?}"
+    );
+}
+
+#[test]
 fn client_reply_off_leaves_what_is_told_of_subscriptions() {
     let mut h = Harness::new();
     h.run("CLIENT REPLY OFF");

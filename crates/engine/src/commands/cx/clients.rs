@@ -41,7 +41,11 @@ impl Cx<'_> {
 
     /// Runs the queue of EXEC, and writes its reply.
     pub(crate) fn run_queue(&mut self, queue: &[Queued], reply: &mut Reply) -> Handled {
-        self.engine.run_queue(self.session, queue, reply)
+        let start_ns = self.engine.running.last_tick;
+        let handled = self.engine.run_queue(self.session, queue, reply);
+        // The time of the queued commands also counts as that of EXEC.
+        self.engine.running.last_tick = start_ns;
+        handled
     }
 
     /// The strictest pause in force.

@@ -7,7 +7,7 @@ use crate::config::Config;
 use crate::error::{CommandError, Handled};
 use crate::facts::{Facts, Persistence, ShutdownPhase};
 use crate::key_index::KeyFigures;
-use crate::latency_monitor::{LatencyEvent, LatencyMonitor};
+use crate::latency_monitor::LatencyMonitor;
 use crate::load::Loading;
 use crate::parts::DebugSwitches;
 use crate::request::Output;
@@ -56,15 +56,6 @@ impl Cx<'_> {
     /// The samples of work that took long, to be reset.
     pub(crate) fn latency_mut(&mut self) -> &mut LatencyMonitor {
         &mut self.engine.figures.latency
-    }
-
-    /// Runs commands that are timed one by one, and samples their sum too: other clients wait for all of them.
-    pub(crate) fn sample_as_one_command(&mut self, commands: impl FnOnce(&mut Self) -> Handled) -> Handled {
-        let start_ns = self.engine.running.last_tick;
-        let handled = commands(self);
-        let ms = self.engine.running.last_tick.saturating_sub(start_ns) / 1_000_000;
-        self.engine.sample_latency(LatencyEvent::Command, ms);
-        handled
     }
 
     /// The node's failovers, restarts, stalls and full synchronisations.
