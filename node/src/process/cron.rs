@@ -87,7 +87,7 @@ async fn rehash(shared: &Shared, hz: u64) {
     let budget_ns = 1_000_000_000 / hz / 100;
     let start = clock::monotonic_ns();
     while clock::monotonic_ns() - start < budget_ns {
-        if !rehash_turn(shared) {
+        if !shared.background_turn(rehash_turn) {
             return;
         }
         tokio::task::yield_now().await;
@@ -95,9 +95,8 @@ async fn rehash(shared: &Shared, hz: u64) {
 }
 
 /// One time slice of rehashing; returns whether there is more.
-fn rehash_turn(shared: &Shared) -> bool {
+fn rehash_turn(core: &mut Core) -> bool {
     let start = clock::monotonic_ns();
-    let mut core = shared.lock();
     while core.engine.rehash_step(REHASH_BUCKETS) {
         if clock::monotonic_ns() - start > TURN_NS {
             return true;
@@ -124,7 +123,7 @@ async fn expire(shared: &Shared, now_ms: i64, hz: u64) {
                 shared.lock().engine.figures.stats.expire_cycles_capped += 1;
                 return;
             }
-            goes_on = expire_turn(shared, db, now_ms);
+            goes_on = shared.background_turn(|core| expire_turn(shared, core, db, now_ms));
             if clock::monotonic_ns() - start > TURN_NS {
                 tokio::task::yield_now().await;
             }
@@ -134,8 +133,7 @@ async fn expire(shared: &Shared, now_ms: i64, hz: u64) {
 
 /// One time slice of the active expiry cycle on `db`; returns whether enough keys had expired that it is worth
 /// continuing.
-fn expire_turn(shared: &Shared, db: usize, now_ms: i64) -> bool {
-    let mut core = shared.lock();
+fn expire_turn(shared: &Shared, core: &mut Core, db: usize, now_ms: i64) -> bool {
     let start = clock::monotonic_ns();
     if !core.engine.settings.debug.active_expire {
         return false;
@@ -151,21 +149,20 @@ fn expire_turn(shared: &Shared, db: usize, now_ms: i64) -> bool {
     let spent_ns = clock::monotonic_ns() - start;
     core.engine.figures.stats.expire_cycle_ns += spent_ns;
     core.engine.sample_latency(LatencyEvent::ExpireCycle, spent_ns / 1_000_000);
-    let _ = shared.deliver(&mut core);
+    let _ = shared.deliver(core);
     goes_on
 }
 
 /// Evicts the keys that commands had no time for, or that a lowered `maxmemory` requires, for at most half of the time.
 async fn evict(shared: &Shared, now_ms: i64, hz: u64) {
     let end_ns = clock::monotonic_ns() + 1_000_000_000 / hz / 2;
-    let turn = || {
-        let mut core = shared.lock();
+    let turn = |core: &mut Core| {
         core.engine.running.now_ms = core.engine.running.now_ms.max(now_ms);
         let room = core.engine.evict();
-        let _ = shared.deliver(&mut core);
+        let _ = shared.deliver(core);
         room
     };
-    while turn() == Room::Unfinished && clock::monotonic_ns() < end_ns {
+    while shared.background_turn(turn) == Room::Unfinished && clock::monotonic_ns() < end_ns {
         tokio::task::yield_now().await;
     }
 }
@@ -216,7 +213,7 @@ mod tests {
     async fn the_time_of_the_expiry_cycle_is_counted() {
         let stage = Stage::new(Config::default());
         stage.run("SET k v PX 10");
-        expire_turn(&stage.shared, 0, clock::unix_ms() + 1000);
+        expire_turn(&stage.shared, &mut stage.shared.lock(), 0, clock::unix_ms() + 1000);
         let mut core = stage.shared.lock();
         assert!(core.engine.figures.stats.expired_keys == 1 && core.engine.figures.stats.expire_cycle_ns > 0);
         core.engine.figures.stats.expire_cycle_ns = 7_000_000;
