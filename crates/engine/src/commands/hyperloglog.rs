@@ -11,7 +11,7 @@ use redoubt_keyspace::object::{EMBEDDED_MAX, Kind, Object, ValueRef};
 use redoubt_values::Entry;
 use redoubt_wire::resp::reply::Reply;
 
-use self::estimate::estimate;
+use self::estimate::{estimate, histogram};
 use self::sketch::{Encoding, REGISTERS, Sketch, pattern_of};
 use super::bits::{Text, overwrite};
 use super::{Cx, Row, table};
@@ -39,7 +39,7 @@ pub(super) fn estimate_distinct<'a>(elements: impl Iterator<Item = Entry<'a>>) -
         let (index, count) = element.with_bytes(pattern_of);
         registers[index] = registers[index].max(count);
     }
-    estimate(&registers)
+    estimate(&histogram(&registers))
 }
 
 /// The registers of the HyperLogLog that a string holds, whatever its encoding; `None` if it holds none.
@@ -146,7 +146,7 @@ fn pfcount(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
                 sketch_in(object)?.merge_into(&mut registers).map_err(|_| CORRUPT)?;
             }
         }
-        reply.integer(estimate(&registers) as i64);
+        reply.integer(estimate(&histogram(&registers)) as i64);
         return Ok(());
     }
     let Some(object) = cx.read(key) else {
@@ -157,9 +157,7 @@ fn pfcount(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
         reply.integer(known as i64);
         return Ok(());
     }
-    let mut registers = [0; REGISTERS];
-    sketch_in(object)?.merge_into(&mut registers).map_err(|_| CORRUPT)?;
-    let count = estimate(&registers);
+    let count = estimate(&sketch_in(object)?.histogram().map_err(|_| CORRUPT)?);
     // Caching the estimate changes the string, so the command is replicated.
     if let Some(mut object) = cx.open(key) {
         overwrite(&mut object, Sketch::ESTIMATE_AT, &count.to_le_bytes());
@@ -309,7 +307,7 @@ fn pfselftest(cx: &mut Cx<'_>, _args: &[&[u8]], reply: &mut Reply) -> Handled {
         }
         // Allow six times the standard error. Among ten elements, allow for one collision, which is likely enough.
         let allowed = if number == 10 { 1 } else { (6.0 * 1.04 / 128.0 * number as f64).ceil() as u64 };
-        let error = estimate(&a).abs_diff(number);
+        let error = estimate(&histogram(&a)).abs_diff(number);
         if error > allowed {
             return Err(failed(format!("Too big error. card:{number} abserr:{error}")));
         }

@@ -6,10 +6,12 @@ use super::sketch::{HASH_BITS, REGISTERS};
 /// The constant 1 / (2 ln 2).
 const ALPHA: f64 = 0.721_347_520_444_481_7;
 
-/// Estimates the number of distinct elements from the registers. The steps and their order are the paper's, so that the
+/// The number of registers that have each value.
+pub type Histogram = [u32; 64];
+
+/// Estimates the number of distinct elements. The steps and their order are the paper's, so that the
 /// rounding is Redis's as well.
-pub fn estimate(registers: &[u8; REGISTERS]) -> u64 {
-    let with_value = histogram(registers);
+pub fn estimate(with_value: &Histogram) -> u64 {
     let m = REGISTERS as f64;
     let full = f64::from(with_value[HASH_BITS + 1]);
     let mut z = m * tau((m - full) / m);
@@ -20,9 +22,9 @@ pub fn estimate(registers: &[u8; REGISTERS]) -> u64 {
     (ALPHA * m * m / z).round() as u64
 }
 
-/// The number of registers that have each value. Neighbours often have the same, so each of eight is counted in a table of
+/// Counts the registers' values. Neighbours often have the same, so each of eight is counted in a table of
 /// its own: otherwise an increment would wait for the one before.
-fn histogram(registers: &[u8; REGISTERS]) -> [u32; 64] {
+pub fn histogram(registers: &[u8; REGISTERS]) -> Histogram {
     let (mut tables, mut all_zero) = ([[0u32; 64]; 8], 0);
     for eight in registers.as_chunks::<8>().0 {
         if *eight == [0; 8] {

@@ -9,8 +9,10 @@
 //! a byte first; the sparse one has runs of equal registers ([`super::sparse`]) and becomes dense for good when it gets
 //! too long.
 
-use fearless_simd::{Level, dispatch};
+use fearless_simd::prelude::*;
+use fearless_simd::{Level, dispatch, u8x16, u8x32, u32x8};
 
+use super::estimate::{Histogram, histogram};
 use super::sparse;
 
 /// The number of bits of an element's hash that select its register.
@@ -143,10 +145,26 @@ impl Sketch {
                 if left.is_empty() { Ok(()) } else { Err(Corrupt) }
             }
             Encoding::Dense => {
-                dispatch!(Level::new(), _ => merge_packed(packed, registers));
+                dispatch!(Level::new(), simd => merge_packed(simd, packed, registers));
                 Ok(())
             }
         }
+    }
+
+    /// The number of registers that have each value.
+    pub fn histogram(&self) -> Result<Histogram, Corrupt> {
+        if self.encoding() == Encoding::Dense {
+            let mut registers = [0; REGISTERS];
+            self.merge_into(&mut registers)?;
+            return Ok(histogram(&registers));
+        }
+        let (mut with_value, mut total) = ([0; 64], 0);
+        for run in sparse::runs(&self.bytes[Self::HEADER..]) {
+            let run = run?;
+            with_value[usize::from(run.value)] += run.len as u32;
+            total += run.len;
+        }
+        if total == REGISTERS { Ok(with_value) } else { Err(Corrupt) }
     }
 
     /// The runs of a sparse sketch as PFDEBUG DECODE prints them: `z:` and `Z:` for zeros in one and two bytes, `v:`
@@ -174,12 +192,16 @@ fn pack(registers: &[u8; REGISTERS], packed: &mut [u8]) {
 
 /// Raises each register to its value in the dense encoding, where that is higher.
 #[inline(always)]
-fn merge_packed(packed: &[u8], registers: &mut [u8; REGISTERS]) {
-    for (four, &[a, b, c]) in registers.as_chunks_mut::<4>().0.iter_mut().zip(packed.as_chunks().0) {
-        four[0] = four[0].max(a & 63);
-        four[1] = four[1].max((a >> 6 | b << 2) & 63);
-        four[2] = four[2].max((b >> 4 | c << 4) & 63);
-        four[3] = four[3].max(c >> 2);
+fn merge_packed<S: Simd>(simd: S, packed: &[u8], registers: &mut [u8; REGISTERS]) {
+    // Of 24 bytes, one half of a vector gets the first 16 and the other the last 16. Then each word takes its three.
+    let low = u8x16::from_slice(simd, &[0, 1, 2, 2, 3, 4, 5, 5, 6, 7, 8, 8, 9, 10, 11, 11]);
+    let places = low.combine(low + 4);
+    for (registers, bytes) in registers.as_chunks_mut::<32>().0.iter_mut().zip(packed.as_chunks::<24>().0) {
+        let halves = u8x16::from_slice(simd, &bytes[..16]).combine(u8x16::from_slice(simd, &bytes[8..]));
+        let words: u32x8<S> = halves.swizzle_dyn_within_blocks(places).bitcast();
+        let values =
+            (words & 0x3F) | (words << 2 & 0x3F00) | (words << 4 & 0x3F_0000) | (words << 6 & 0x3F00_0000);
+        u8x32::from_slice(simd, registers).max(values.bitcast::<u8x32<S>>()).store_slice(registers);
     }
 }
 
