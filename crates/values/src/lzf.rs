@@ -15,7 +15,8 @@
 //! than compressing a short string, so it is cleared once in 4 GiB of input: positions are counted from the
 //! compressor's first byte ever, and those before the present input are recognised as stale.
 
-const HASH_BITS: u32 = 14;
+/// The least and the most entries of the table. Between them, it has about two for each byte of the input.
+const TABLE_ENTRIES: (usize, usize) = (1 << 8, 1 << 14);
 const MAX_LITERALS: usize = 1 << 5;
 const MAX_DISTANCE: usize = 1 << 13;
 const MAX_COPY: usize = 264;
@@ -33,7 +34,7 @@ const FIRST_BYTES: usize = 1 << 20;
 /// An LZF compressor with its buffers, meant to be reused.
 pub struct Compressor {
     /// For each hashed prefix, where it was last seen: the `base` at that time plus the index, or zero if never.
-    last_seen: Box<[u32; 1 << HASH_BITS]>,
+    last_seen: Vec<u32>,
     /// The value added to an index of the current input to make a table entry.
     base: u32,
     out: Vec<u8>,
@@ -46,9 +47,9 @@ impl Default for Compressor {
 }
 
 impl Compressor {
-    /// Creates a compressor with an empty table. It takes 64 KiB.
+    /// Creates a compressor. Its table grows with the inputs, up to 64 KiB.
     pub fn new() -> Self {
-        Compressor { last_seen: Box::new([0; 1 << HASH_BITS]), base: 1, out: Vec::new() }
+        Compressor { last_seen: Vec::new(), base: 1, out: Vec::new() }
     }
 
     /// The compressed form of `input`, or `None` if that would save less than four bytes, or if the input is
@@ -69,19 +70,23 @@ impl Compressor {
         if self.make_room(input.len()).is_none() {
             return false;
         }
+        let entries = (2 * input.len()).clamp(TABLE_ENTRIES.0, TABLE_ENTRIES.1).next_power_of_two();
+        self.last_seen.resize(entries.max(self.last_seen.len()), 0);
+        let mut table = Table { last_seen: &mut self.last_seen[..entries], base: self.base };
+        out.reserve(input.len().min(FIRST_BYTES) / 2);
 
         let mut literals_from = 0;
         let mut at = 0;
         let mut misses = 0;
         while at + 4 <= input.len() {
-            let Some((from, length)) = self.find(input, at) else {
+            let Some((from, length)) = table.find(input, at) else {
                 // Where the input has no repetitions, check fewer and fewer positions for a match.
                 misses += 1;
                 at += 1 + (misses >> 6);
                 continue;
             };
             misses = 0;
-            put_literals(out, &input[literals_from..at]);
+            put_literals(out, &input[literals_from..], at - literals_from);
             put_copy(out, at - from - 1, length);
             if out.len() > limit {
                 break;
@@ -91,13 +96,13 @@ impl Compressor {
             let end = at + length;
             for seen in end - 2..end {
                 if seen + 4 <= input.len() {
-                    self.remember(input, seen);
+                    table.remember(input, seen);
                 }
             }
             at = end;
             literals_from = end;
         }
-        put_literals(out, &input[literals_from..]);
+        put_literals(out, &input[literals_from..], input.len() - literals_from);
         self.base += input.len() as u32;
         out.len() <= limit
     }
@@ -111,15 +116,26 @@ impl Compressor {
         }
         Some(())
     }
+}
 
+/// The part of a compressor's table that one input uses. Its length is a power of two.
+struct Table<'a> {
+    last_seen: &'a mut [u32],
+    base: u32,
+}
+
+impl Table<'_> {
     /// Records that the prefix at `at` was seen there. Returns the entry that it replaces.
+    #[inline(always)]
     fn remember(&mut self, input: &[u8], at: usize) -> u32 {
         let prefix = word(input, at) << 8;
-        let slot = &mut self.last_seen[(prefix.wrapping_mul(0x9E37_79B1) >> (32 - HASH_BITS)) as usize];
+        let index = prefix.wrapping_mul(0x9E37_79B1) >> (32 - self.last_seen.len().trailing_zeros());
+        let slot = &mut self.last_seen[index as usize];
         std::mem::replace(slot, self.base + at as u32)
     }
 
     /// The last position within reach that starts with the same three bytes as `at`, and the length of the match.
+    #[inline(always)]
     fn find(&mut self, input: &[u8], at: usize) -> Option<(usize, usize)> {
         let from = self.remember(input, at).checked_sub(self.base)? as usize;
         if at - from > MAX_DISTANCE || (word(input, from) ^ word(input, at)) << 8 != 0 {
@@ -131,30 +147,40 @@ impl Compressor {
     }
 }
 
-fn put_literals(out: &mut Vec<u8>, bytes: &[u8]) {
-    for run in bytes.chunks(MAX_LITERALS) {
+/// Appends the first `count` of `bytes` as literals.
+#[inline(always)]
+fn put_literals(out: &mut Vec<u8>, bytes: &[u8], count: usize) {
+    // A copy of a fixed size needs no call.
+    if let (1..=16, Some(short)) = (count, bytes.first_chunk::<16>()) {
+        let end = out.len() + 1 + count;
+        out.push(count as u8 - 1);
+        out.extend_from_slice(short);
+        return out.truncate(end);
+    }
+    for run in bytes[..count].chunks(MAX_LITERALS) {
         out.push(run.len() as u8 - 1);
         out.extend_from_slice(run);
     }
 }
 
+#[inline(always)]
 fn put_copy(out: &mut Vec<u8>, offset: usize, length: usize) {
-    let high = (offset >> 8) as u8;
+    let [low, high] = (offset as u16).to_le_bytes();
     if length < 9 {
-        out.push(((length - 2) << 5) as u8 | high);
+        out.extend_from_slice(&[((length - 2) << 5) as u8 | high, low]);
     } else {
-        out.push(7 << 5 | high);
-        out.push((length - 9) as u8);
+        out.extend_from_slice(&[7 << 5 | high, (length - 9) as u8, low]);
     }
-    out.push(offset as u8);
 }
 
 /// The four bytes at `at`, the first one lowest.
+#[inline(always)]
 fn word(input: &[u8], at: usize) -> u32 {
-    u32::from_le_bytes([input[at], input[at + 1], input[at + 2], input[at + 3]])
+    u32::from_le_bytes(input[at..at + 4].try_into().expect("the range has four bytes"))
 }
 
 /// The number of leading bytes in which `a` and `b` agree. `a` may overlap `b`: both are only read.
+#[inline(always)]
 fn common_prefix(a: &[u8], b: &[u8]) -> usize {
     let mut agree = 0;
     for (x, y) in a.as_chunks::<8>().0.iter().zip(b.as_chunks::<8>().0) {

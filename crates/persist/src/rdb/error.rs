@@ -82,7 +82,7 @@ pub enum RdbError {
     #[error(
         "RDB offset {offset}: key '{}' in database {db} is a {name} (RDB type {kind}), which this server does not \
          hold. Remove such keys at the source, and save again, or leave them out with the option --except of \
-         `redoubtctl move` or `restore`.",
+         `redoubtctl move` or `restore`",
         key.escape_ascii()
     )]
     Unsupported {

@@ -15,7 +15,7 @@ pub struct Cursor<'a> {
 
 impl<'a> Cursor<'a> {
     /// Reads the element after the cursor, and moves past it.
-    #[inline]
+    #[inline(always)]
     pub fn read(&mut self) -> Option<Entry<'a>> {
         if self.at_end() {
             return None;
@@ -35,6 +35,7 @@ impl<'a> Cursor<'a> {
     }
 
     /// Moves the cursor forward over `elements` elements, or to the end.
+    #[inline]
     pub fn skip(&mut self, elements: usize) {
         for _ in 0..elements {
             if self.at_end() {
@@ -55,6 +56,7 @@ impl<'a> Cursor<'a> {
     }
 
     /// Whether the cursor is after the last element.
+    #[inline]
     pub fn at_end(&self) -> bool {
         self.bytes[self.at] == END
     }

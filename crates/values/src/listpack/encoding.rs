@@ -131,6 +131,7 @@ fn write_backlen(len: usize, out: &mut [u8]) {
 }
 
 /// Length of the entry at `at` without its backlen.
+#[inline(always)]
 fn entry_len(bytes: &[u8], at: usize) -> usize {
     let first = bytes[at];
     match first {
@@ -221,6 +222,14 @@ pub(super) fn validate(bytes: &[u8]) -> Result<Cow<'_, [u8]>, Corrupt> {
     let (mut at, mut count) = (HEADER, 0);
     let (mut widened, mut copied) = (Vec::new(), 0);
     while at < total - 1 {
+        // Nearly all entries have their length in their first byte, and a backlen of one byte.
+        if let ..STR_12 | INT_16..=INT_64 = bytes[at]
+            && let len = entry_len(bytes, at)
+            && bytes[..total - 1].get(at + len) == Some(&(len as u8))
+        {
+            (at, count) = (at + len + 1, count + 1);
+            continue;
+        }
         let (end, short_backlen) = check_entry(&bytes[..total - 1], at)?;
         if let Some(backlen) = short_backlen {
             // The usual form is the short one behind an empty group.
@@ -256,6 +265,7 @@ fn short_backlen(len: usize) -> Option<&'static [u8]> {
 
 /// Checks the entry at `at`, which must end within `entries`. Returns where it ends, and where its backlen begins if that
 /// is a [`short_backlen`].
+#[inline(never)]
 fn check_entry(entries: &[u8], at: usize) -> Result<(usize, Option<usize>), Corrupt> {
     let corrupt = |what| Err(Corrupt { structure: "listpack", at, what });
     let head_len = match entries[at] {

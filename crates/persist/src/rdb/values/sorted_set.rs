@@ -2,6 +2,7 @@
 //! up to 6.2 small sorted sets were packed in ziplists.
 
 use redoubt_keyspace::object::Value;
+use redoubt_values::memory::{Ahead, LOOK_AHEAD};
 use redoubt_values::{ListPack, SortedSet};
 
 use super::super::encode::{Encoder, Head};
@@ -17,6 +18,9 @@ const VERSION_OF_LISTPACKS: u32 = 10;
 const NAN: u8 = 253;
 const INFINITY: u8 = 254;
 const NEGATIVE_INFINITY: u8 = 255;
+
+/// A longer member ends its batch, so that only one such is held twice.
+const BATCHED_BYTES: usize = 4096;
 
 /// Writes a sorted set in RDB format.
 pub(super) fn encode<E>(
@@ -47,8 +51,9 @@ pub(super) enum Reader {
     Packed { kind: u8 },
     /// Reading a sorted set member by member; the count has not been read yet.
     Counted { kind: u8 },
-    /// Reading a sorted set member by member; `member` holds one whose score has not arrived yet.
-    Members { kind: u8, left: u64, member: Option<Vec<u8>>, set: SortedSet },
+    /// Reading a sorted set member by member; `member` holds one whose score has not arrived yet. Those in `batch`
+    /// are prefetched together before they are added.
+    Members { kind: u8, left: u64, member: Option<Vec<u8>>, batch: Vec<(Vec<u8>, f64)>, set: SortedSet },
 }
 
 impl Reader {
@@ -77,13 +82,13 @@ impl Reader {
                     let kind = *kind;
                     let left = scanner.number()?;
                     let set = SortedSet::for_loading(limits);
-                    *self = Reader::Members { kind, left, member: None, set };
+                    *self = Reader::Members { kind, left, member: None, batch: Vec::new(), set };
                 }
                 Reader::Members { left: 0, set, .. } => {
                     set.finish_loading(limits);
                     return Ok(value(std::mem::take(set)));
                 }
-                Reader::Members { kind, left, member, set } => {
+                Reader::Members { kind, left, member, batch, set } => {
                     if member.is_none() {
                         *member = Some(scanner.string()?.into_vec());
                     }
@@ -92,10 +97,17 @@ impl Reader {
                     if score.is_nan() {
                         return Err(scanner.corrupt("Zset with NAN score detected").into());
                     }
-                    if set.insert(&member.take().unwrap_or_default(), score, limits).is_some() {
-                        return Err(scanner.corrupt("Duplicate zset fields detected").into());
-                    }
+                    let member = member.take().unwrap_or_default();
+                    let is_long = member.len() > BATCHED_BYTES;
+                    batch.push((member, score));
                     *left -= 1;
+                    if batch.len() == LOOK_AHEAD || *left == 0 || is_long {
+                        set.prefetch_members(&Ahead::from_iter(batch.iter().map(|(member, _)| &member[..])));
+                        if batch.drain(..).any(|(member, score)| set.insert(&member, score, limits).is_some())
+                        {
+                            return Err(scanner.corrupt("Duplicate zset fields detected").into());
+                        }
+                    }
                 }
             }
         }
