@@ -97,13 +97,13 @@ fn debug(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
         (b"clusterlink", [kill, direction, node]) if is(kill, "kill") => {
             return super::cluster::kill_links(cx, direction, node, reply);
         }
-        (b"digest", []) => reply.simple(&digest::hex(&digest::of_dataset(cx.keyspace()))),
+        (b"digest", []) => reply.simple(&hex::encode(digest::of_dataset(cx.keyspace()))),
         (b"digest-value", keys) => {
             reply.array(keys.len());
             for key in keys {
                 let object = cx.keyspace().find(cx.session.db, key);
                 let digest = object.map_or_else(Default::default, digest::of_value);
-                reply.simple(&digest::hex(&digest));
+                reply.simple(&hex::encode(digest));
             }
         }
         (b"drop-cluster-packet-filter", [kind]) => {

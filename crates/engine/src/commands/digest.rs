@@ -110,11 +110,6 @@ pub fn of_dataset(keyspace: &Keyspace) -> Sum {
     sum
 }
 
-/// A digest as forty hexadecimal digits.
-pub fn hex(sum: &Sum) -> String {
-    sum.iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
 #[cfg(test)]
 mod tests {
     use crate::testing::Harness;

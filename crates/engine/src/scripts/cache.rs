@@ -14,7 +14,6 @@ use super::flags::ScriptFlags;
 use super::loaded::Loaded;
 use super::vm::{Code, Family, Vm};
 use crate::Engine;
-use crate::commands::digest;
 use crate::error::CommandError;
 
 /// The maximum number of cached scripts that did not come by SCRIPT LOAD.
@@ -31,10 +30,7 @@ pub type Sha = [u8; 40];
 
 /// The SHA-1 that names a script with this text.
 pub(crate) fn sha_of(text: &[u8]) -> Sha {
-    digest::hex(&Sha1::digest(text).into())
-        .as_bytes()
-        .try_into()
-        .expect("two digits for each of twenty bytes")
+    hex::encode(Sha1::digest(text)).as_bytes().try_into().expect("two digits for each of twenty bytes")
 }
 
 fn parse_sha(word: &[u8]) -> Option<Sha> {

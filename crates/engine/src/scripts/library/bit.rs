@@ -18,16 +18,18 @@ pub const NATIVES: Natives = &[
 ];
 
 fn bits(lua: &Stack<'_>, at: usize) -> Result<i32, Raise> {
-    Ok(lua.need_number(at)?.round_ties_even() as i64 as i32)
+    /// In a sum with this number, the lowest bits are those of the other one, rounded.
+    const NO_FRACTION: f64 = (3_u64 << 51) as f64;
+    Ok((lua.need_number(at)? + NO_FRACTION).to_bits() as i32)
 }
 
-fn combine(lua: &mut Stack<'_>, with: fn(i32, i32) -> i32) -> Result<usize, Raise> {
+fn combine(lua: &mut Stack<'_>, with: impl Fn(i32, i32) -> i32) -> Result<usize, Raise> {
     let all =
         (2..=lua.args()).try_fold(bits(lua, 1)?, |all, at| bits(lua, at).map(|next| with(all, next)))?;
     lua.return_number(all)
 }
 
-fn shift(lua: &mut Stack<'_>, how: fn(i32, u32) -> i32) -> Result<usize, Raise> {
+fn shift(lua: &mut Stack<'_>, how: impl Fn(i32, u32) -> i32) -> Result<usize, Raise> {
     lua.return_number(how(bits(lua, 1)?, bits(lua, 2)? as u32))
 }
 
