@@ -57,6 +57,7 @@ pub fn glob_match(pattern: &[u8], text: &[u8], nocase: bool) -> bool {
 }
 
 /// Matches `byte` against the first element of `pattern`, which is not `*`; returns the rest of the pattern.
+#[inline(always)]
 fn match_one(pattern: &[u8], byte: u8, nocase: bool) -> Option<&[u8]> {
     let (literal, rest) = match pattern {
         [] => return None,
@@ -72,6 +73,7 @@ fn match_one(pattern: &[u8], byte: u8, nocase: bool) -> Option<&[u8]> {
 }
 
 /// Whether the set that `pattern` starts with contains `byte`, and what follows the set.
+#[inline(never)]
 fn match_set(pattern: &[u8], byte: u8, nocase: bool) -> (bool, &[u8]) {
     let (negated, mut pattern) = match pattern {
         [b'^', rest @ ..] => (true, rest),

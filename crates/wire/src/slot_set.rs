@@ -136,14 +136,20 @@ impl SlotSet {
 
     /// The first slot from `from` on that is in the set, or that is not if `absent`.
     fn next(&self, from: u16, absent: bool) -> Option<u16> {
-        let mut at = from;
-        while at < SLOT_COUNT {
-            let word = self.0[usize::from(at) / 64];
-            let rest = if absent { !word } else { word } >> (at % 64);
+        const BLOCK: usize = 16;
+        let (unwanted, mut at) = (if absent { u64::MAX } else { 0 }, usize::from(from));
+        while at < usize::from(SLOT_COUNT) {
+            let rest = (self.0[at / 64] ^ unwanted) >> (at % 64);
             if rest != 0 {
-                return Some(at + rest.trailing_zeros() as u16);
+                return Some(at as u16 + rest.trailing_zeros() as u16);
             }
+            // Ranges are long, and the words of a block are compared at once.
+            let is_unwanted =
+                |block: &&[u64; BLOCK]| block.iter().fold(0, |any, word| any | (word ^ unwanted)) == 0;
             at = (at / 64 + 1) * 64;
+            if at.is_multiple_of(64 * BLOCK) {
+                at += 64 * BLOCK * self.0[at / 64..].as_chunks().0.iter().take_while(is_unwanted).count();
+            }
         }
         None
     }

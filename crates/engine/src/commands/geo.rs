@@ -57,10 +57,27 @@ fn reply_distance(distance: f64, reply: &mut Reply) {
 fn reply_position(position: Position, reply: &mut Reply) {
     reply.array(2);
     for degrees in [position.longitude, position.latitude] {
-        let text = format!("{degrees:.17}");
-        let text = text.trim_end_matches('0').trim_end_matches('.');
-        reply.double_text(if text == "-0" { "0" } else { text });
+        reply.double_text(&degrees_text(degrees));
     }
+}
+
+/// Writes an angle as `{:.17}` does, without the zeros at the end. The standard library needs big numbers for so many digits.
+fn degrees_text(degrees: f64) -> String {
+    const ONE: u64 = 10_u64.pow(17);
+    // The angle is `mantissa / 2^shift`. With the highest shift all digits are zeros.
+    let bits = degrees.abs().to_bits();
+    let (mantissa, shift) = (bits % (1 << 52) + (1 << 52), (1075 - (bits >> 52)).min(120));
+    let scaled = u128::from(mantissa) * u128::from(ONE);
+    // A tie goes to the even neighbour.
+    let units = ((scaled + (1 << (shift - 1)) - 1 + (scaled >> shift & 1)) >> shift) as u64;
+    let mut text = String::with_capacity(24);
+    text.push_str(if degrees < 0.0 && units > 0 { "-" } else { "" });
+    text.push_str(itoa::Buffer::new().format(units / ONE));
+    if !units.is_multiple_of(ONE) {
+        text.push('.');
+        text.push_str(itoa::Buffer::new().format(ONE + units % ONE)[1..].trim_end_matches('0'));
+    }
+    text
 }
 
 /// GEOADD key [NX | XX] [CH] longitude latitude member …: a ZADD with the positions' scores, for replicas as well.

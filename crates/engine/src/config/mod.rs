@@ -27,6 +27,9 @@ mod tests;
 
 use std::collections::HashSet;
 
+use std::sync::LazyLock;
+
+use ahash::HashMap;
 pub use change::{Change, ChangeError, Circumstances};
 pub use choices::*;
 pub use codec::Choice;
@@ -55,7 +58,10 @@ pub fn rows() -> impl Iterator<Item = &'static Row> {
 
 /// The row of the directive `name`, in any case and by its older name too.
 pub fn row(name: &[u8]) -> Option<&'static Row> {
-    rows().find(|row| row.is_named(name))
+    static BY_NAME: LazyLock<HashMap<&[u8], &Row>> = LazyLock::new(|| {
+        rows().flat_map(|row| row.names().map(move |name| (name.as_bytes(), row))).collect()
+    });
+    BY_NAME.get(&name.to_ascii_lowercase()[..]).copied()
 }
 
 /// Whether the value of directive `name` is a secret, so that SLOWLOG and MONITOR must not show it.

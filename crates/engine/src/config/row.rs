@@ -180,11 +180,6 @@ impl std::fmt::Debug for Row {
 }
 
 impl Row {
-    /// Whether `name`, in any case, is this directive's name or its older one.
-    pub fn is_named(&self, name: &[u8]) -> bool {
-        self.names().any(|n| n.as_bytes().eq_ignore_ascii_case(name))
-    }
-
     /// The directive's name, then its older one.
     pub fn names(&self) -> impl Iterator<Item = &'static str> {
         std::iter::once(self.name).chain(self.alias)

@@ -72,3 +72,15 @@ fn searches_by_radius_and_box() {
         ],
     );
 }
+
+proptest::proptest! {
+    #[test]
+    fn an_angle_has_the_digits_of_the_standard_library(angle in -180.0..=180.0_f64, halvings in 0..80, step in 0..1 << 20) {
+        // The multiples of 2^-18 have 18 digits, of which the last is a tie.
+        for degrees in [angle, angle / 2_f64.powi(halvings), f64::from(step) / f64::from(1 << 18), angle.round(), 0.0] {
+            let text = format!("{degrees:.17}");
+            let text = text.trim_end_matches('0').trim_end_matches('.');
+            proptest::prop_assert_eq!(super::degrees_text(degrees), if text == "-0" { "0" } else { text });
+        }
+    }
+}
