@@ -19,7 +19,7 @@ use crate::config::KeyspaceEvents;
 use crate::effects::Effects;
 use crate::parts::{Running, Settings};
 
-/// The length from which a string is not overwritten in place, but replaced and freed outside of the engine's lock.
+/// The length from which a much shorter string does not overwrite one in place. The old one is freed outside of the engine's lock.
 const OVERWRITTEN_BYTES: usize = 1024 * 1024;
 
 /// How a key lookup affects the object's access field (LRU or LFU) and the hit statistics.
@@ -188,7 +188,7 @@ impl Engine {
         keep_ttl: bool,
     ) {
         let is_quickly_freed = |object: &Opened<'_>| match object.value() {
-            ValueRef::Blob(blob) => blob.len() < OVERWRITTEN_BYTES,
+            ValueRef::Blob(blob) => blob.len() < OVERWRITTEN_BYTES.max(2 * value.len()),
             _ => object.kind() == Kind::String,
         };
         let old = self.open_for(db, key, true);

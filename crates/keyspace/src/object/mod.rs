@@ -37,6 +37,7 @@ use std::ops::{Deref, DerefMut};
 use std::ptr::{self, NonNull};
 
 use redoubt_values::Blob;
+use redoubt_values::blob::FLAT_MAX;
 /// Parses the canonical text of an integer, the only form of a string that is stored as an integer.
 pub use redoubt_values::entry::canonical_int as parse_int;
 use redoubt_values::memory::{class_index, class_size, prefetch, size_class};
@@ -235,6 +236,12 @@ impl Object {
     }
 
     fn set_bytes(&mut self, value: &[u8]) {
+        if value.len() > FLAT_MAX && matches!(self.value(), ValueRef::Blob(blob) if blob.len() > FLAT_MAX) {
+            // The chunks are used again.
+            let blob = self.promote_to_blob();
+            blob.truncate(value.len());
+            return blob.write_at(0, value);
+        }
         if value.len() > EMBEDDED_MAX {
             return self.set_value(Value::Blob(Box::new(Blob::from(value))));
         }

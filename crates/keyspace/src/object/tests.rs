@@ -212,3 +212,15 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn a_long_string_overwrites_another_and_leaves_a_copy_as_it_was() {
+    let mut object = Object::new_string(b"k", &[b'a'; 200_000], None);
+    let text_of = |object: &mut Object| object.promote_to_blob().read(0..usize::MAX).into_owned();
+    let copy = object.promote_to_blob().clone();
+    for (byte, len) in [(b'b', 70_000), (b'c', 300_001), (b'd', 300_001)] {
+        object.set_string(&vec![byte; len]);
+        assert!(text_of(&mut object) == vec![byte; len]);
+    }
+    assert!(*copy.read(0..usize::MAX) == [b'a'; 200_000]);
+}
