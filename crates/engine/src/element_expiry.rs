@@ -10,6 +10,8 @@ use redoubt_values::{Expiring, Hash, HashLimits, Set, SetLimits};
 
 use super::Engine;
 use super::typed::{as_hash, as_hash_mut, as_set, as_set_mut};
+use smallvec::SmallVec;
+
 use crate::config::KeyspaceEvents;
 use crate::error::CommandError;
 use crate::parts::{Running, Settings};
@@ -145,6 +147,11 @@ impl Engine {
             names.filter(|name| value.is_expired(name, now_ms) && value.remove(name)).collect();
         let emptied = value.is_empty();
         drop(object);
+        self.tell_expired::<T>(db, key, &deleted, emptied);
+    }
+
+    /// Makes the events and effects of the `deleted` elements, and deletes the key if they have `emptied` it.
+    fn tell_expired<T: Collection>(&mut self, db: usize, key: &[u8], deleted: &[&[u8]], emptied: bool) {
         if deleted.is_empty() {
             return;
         }
@@ -167,10 +174,18 @@ impl Engine {
     pub(super) fn expire_earliest<T: Collection>(&mut self, db: usize, key: &[u8], most: usize) -> usize {
         let Some(Ok(value)) = self.dataset.keyspace.find(db, key).map(T::of) else { return 0 };
         let expired = value.expired(self.running.element_clock_ms()).take(most);
-        let names: Vec<Vec<u8>> = expired.map(|name| name.to_bytes().into_owned()).collect();
-        if !names.is_empty() {
-            self.expire_elements::<T>(db, key, &names);
+        let copies =
+            Vec::from_iter(expired.map(|name| name.with_bytes(|name| SmallVec::<u8, 24>::from(name))));
+        if copies.is_empty() {
+            return 0;
         }
+        let names = Vec::from_iter(copies.iter().map(|name| &name[..]));
+        let Some(mut object) = self.dataset.keyspace.open(db, key) else { return 0 };
+        let Ok(value) = T::of_mut(&mut object) else { return 0 };
+        value.remove_earliest(&names);
+        let emptied = value.is_empty();
+        drop(object);
+        self.tell_expired::<T>(db, key, &names, emptied);
         names.len()
     }
 

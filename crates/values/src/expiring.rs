@@ -5,6 +5,7 @@
 
 use std::borrow::Cow;
 
+use crate::memory::count_ahead;
 use crate::memory::defrag::in_two_parts;
 use crate::schedule::Schedule;
 use crate::{Entry, Mover};
@@ -24,6 +25,9 @@ pub trait Expiring: Clone {
     /// Whether the element is there, expired or not.
     fn contains(&self, name: &[u8]) -> bool;
 
+    /// Prefetches the first few of these elements, for lookups that will follow.
+    fn prefetch(&self, names: &[&[u8]]);
+
     /// Removes an element with its expiry; says whether it was there.
     fn remove(&mut self, name: &[u8]) -> bool;
 
@@ -33,9 +37,18 @@ pub trait Expiring: Clone {
     /// Removes an element's expiry. Returns whether it had one.
     fn persist(&mut self, name: &[u8]) -> bool;
 
+    /// Removes the elements with the earliest times, whose names the caller has from [`Expiring::expiries`].
+    fn remove_earliest(&mut self, names: &[&[u8]]);
+
     /// Whether there are no elements.
     fn is_empty(&self) -> bool {
         self.len() == 0
+    }
+
+    /// [`Expiring::prefetch`] for the elements and their times.
+    fn prefetch_with_times(&self, names: &[&[u8]]) {
+        self.prefetch(names);
+        self.times().inspect(|times| times.prefetch(names));
     }
 
     /// When an element expires.
@@ -98,6 +111,12 @@ pub(crate) struct Timed<T> {
 impl<T: Expiring> Timed<T> {
     pub fn new(elements: T) -> Self {
         Timed { elements, times: Schedule::default() }
+    }
+
+    /// See [`Expiring::remove_earliest`]. The times go all at once.
+    pub fn remove_earliest(&mut self, names: &[&[u8]]) {
+        self.times.remove_earliest(names.len());
+        count_ahead(&mut self.elements, names, T::prefetch, T::remove);
     }
 
     /// One step of defragmentation: `defrag` moves the elements first, and then their times follow.

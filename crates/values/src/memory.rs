@@ -297,6 +297,24 @@ pub const LOOK_AHEAD: usize = 16;
 /// The state that each of the jointly prefetched lookups keeps between two steps.
 pub type Ahead<T> = smallvec::SmallVec<T, LOOK_AHEAD>;
 
+/// Calls `each` for all names of elements in `value`, and counts those for which it is true. The elements are prefetched a few at a time.
+#[inline(always)]
+pub fn count_ahead<T>(
+    value: &mut T,
+    names: &[&[u8]],
+    prefetch: impl Fn(&T, &[&[u8]]),
+    mut each: impl FnMut(&mut T, &[u8]) -> bool,
+) -> usize {
+    let mut count = 0;
+    for names in names.chunks(LOOK_AHEAD) {
+        if names.len() > 1 {
+            prefetch(value, names);
+        }
+        count += names.iter().filter(|name| each(value, name)).count();
+    }
+    count
+}
+
 /// Prefetches all cache lines of `value`, up to a page of them.
 #[inline]
 pub fn prefetch_whole<T: ?Sized>(value: &T) {

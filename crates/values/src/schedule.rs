@@ -29,6 +29,11 @@ impl Schedule {
         self.0.score(name).map(|at_ms| at_ms as i64)
     }
 
+    /// Prefetches a few names, for lookups that will follow.
+    pub fn prefetch(&self, names: &[&[u8]]) {
+        self.0.prefetch_members(names);
+    }
+
     /// Sets a name's time, clamped between 1 and [`LATEST_MS`] because files use 0 for no time. The secret `hash_seed`
     /// keys the table of a large schedule.
     pub fn set(&mut self, name: &[u8], at_ms: i64, hash_seed: u64) {
@@ -38,6 +43,11 @@ impl Schedule {
     /// Removes a name; says whether it was there.
     pub fn remove(&mut self, name: &[u8]) -> bool {
         self.0.remove(name).is_some()
+    }
+
+    /// Removes the `count` earliest names, of which there must be that many.
+    pub fn remove_earliest(&mut self, count: usize) {
+        self.0.remove_range(0..count);
     }
 
     /// All names with their times, the earliest first.

@@ -288,6 +288,15 @@ impl Set {
         }
     }
 
+    /// [`Set::contains`] for the member of another value, which may be a number already.
+    #[inline]
+    pub fn contains_entry(&self, member: Entry<'_>) -> bool {
+        match (member, self.as_intset()) {
+            (Entry::Int(number), Some(ints)) => ints.contains(number),
+            _ => member.with_bytes(|member| self.contains(member)),
+        }
+    }
+
     /// Prefetches `members`, for lookups that will follow.
     pub fn prefetch(&self, members: &[&[u8]]) {
         if let Table(table) = self.members().get() {
@@ -317,7 +326,12 @@ impl Set {
         count: usize,
         rng: &mut (impl Rng + ?Sized),
     ) -> impl Iterator<Item = Entry<'_>> {
-        let ranks = rand::seq::index::sample(rng, self.len(), count.min(self.len()));
+        /// From this count on, neighbouring ranks share cache lines.
+        const MANY: usize = 1024;
+        let mut ranks = rand::seq::index::sample(rng, self.len(), count.min(self.len())).into_vec();
+        if ranks.len() >= MANY && matches!(self.members().get(), Table(_)) {
+            ranks.sort_unstable();
+        }
         let by_rank = self.by_rank(ranks.len());
         ranks.into_iter().filter_map(by_rank)
     }

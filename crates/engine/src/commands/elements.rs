@@ -2,6 +2,7 @@
 //! mind the times, and the work of HEXPIRE, HTTL and HPERSIST and of their namesakes for sets.
 
 use redoubt_keyspace::object::{Kind, Object};
+use redoubt_values::memory::LOOK_AHEAD;
 use redoubt_wire::resp::reply::Reply;
 
 use super::Cx;
@@ -80,8 +81,11 @@ pub(super) fn read_named<T: Collection>(
     let (key, names, now_ms) = (args[1], &args[2..], cx.element_clock_ms());
     let value = cx.read(key).map(T::of).transpose()?;
     let has_expired = value.is_some_and(|value| value.has_expired(now_ms));
-    for name in names {
-        tell(value.filter(|value| !(has_expired && value.is_expired(name, now_ms))), name);
+    for names in names.chunks(LOOK_AHEAD) {
+        value.filter(|_| names.len() > 1).inspect(|value| value.prefetch(names));
+        for name in names {
+            tell(value.filter(|value| !(has_expired && value.is_expired(name, now_ms))), name);
+        }
     }
     if has_expired && cx.may_expire() {
         cx.expire_elements::<T>(key, names);
@@ -219,7 +223,10 @@ pub(super) fn set_expiry<T: Collection>(
     let (conditions, deletes) = (Conditions::parse(condition)?, is_past(cx, at_ms));
     let mut changed = Vec::new();
     let is_empty = change(cx, key, |value: &mut T, limits| {
-        for &name in names {
+        for (at, &name) in names.iter().enumerate() {
+            if names.len() > 1 && at.is_multiple_of(LOOK_AHEAD) {
+                value.prefetch_with_times(&names[at..names.len().min(at + LOOK_AHEAD)]);
+            }
             if !value.contains(name) {
                 tell(NO_ELEMENT);
             } else if !condition.is_empty() && !conditions.allow(value.expiry_ms(name), at_ms) {
@@ -304,7 +311,13 @@ pub(super) fn time_left<T: Collection>(
     let base_ms = if unit.is_relative() { now_ms } else { 0 };
     let unit_ms = if matches!(unit, Expire::Ex | Expire::ExAt) { 1000 } else { 1 };
     reply.array(names.len());
-    for name in names {
+    for (at, name) in names.iter().enumerate() {
+        if let Some(times) = value.and_then(T::times)
+            && names.len() > 1
+            && at.is_multiple_of(LOOK_AHEAD)
+        {
+            times.prefetch(&names[at..names.len().min(at + LOOK_AHEAD)]);
+        }
         reply.integer(match value.and_then(|value| value.expiry_ms(name)) {
             None if value.is_some_and(|value| value.contains(name)) => NO_EXPIRY,
             Some(at_ms) if at_ms >= now_ms => (at_ms - base_ms + unit_ms - 1) / unit_ms,

@@ -4,6 +4,7 @@ mod expiry;
 
 use rand::{RngExt, SeedableRng};
 use rand_xoshiro::Xoshiro256PlusPlus;
+use redoubt_values::memory::count_ahead;
 use redoubt_values::{Entry, Expiring, Hash};
 use redoubt_wire::resp::reply::Reply;
 
@@ -140,7 +141,7 @@ fn hincrbyfloat(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
 fn hdel(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     let key = args[1];
     let (removed, is_empty) = change(cx, key, |hash: &mut Hash, _| {
-        Ok((args[2..].iter().filter(|field| hash.remove(field)).count(), hash.is_empty()))
+        Ok((count_ahead(hash, &args[2..], Hash::prefetch, Hash::remove), hash.is_empty()))
     })?;
     if removed > 0 {
         cx.commit_many(key, KeyspaceEvents::HASH, "hdel", removed);

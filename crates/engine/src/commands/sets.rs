@@ -3,6 +3,7 @@
 use rand::{RngExt, SeedableRng};
 use rand_xoshiro::Xoshiro256PlusPlus;
 use redoubt_keyspace::object::{Object, Value};
+use redoubt_values::memory::count_ahead;
 use redoubt_values::{Entry, Expiring, Set, SetLimits};
 use redoubt_wire::resp::reply::Reply;
 use smallvec::SmallVec;
@@ -81,7 +82,7 @@ fn add(cx: &mut Cx<'_>, key: &[u8], members: &[&[u8]]) -> Result<usize, crate::e
     let (limits, now_ms) = (cx.settings().set_limits(), cx.element_clock_ms());
     let add = |set: &mut Set| {
         set.prepare_growth(members.len(), &limits);
-        members.iter().filter(|member| set.add(member, &limits)).count()
+        count_ahead(set, members, Set::prefetch, |set, member| set.add(member, &limits))
     };
     loop {
         let Some(mut object) = cx.open(key) else { break };
@@ -118,7 +119,7 @@ fn srem(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     };
     let set = as_set_mut(&mut object)?;
     let had_times = set.times().is_some();
-    let removed = args[2..].iter().filter(|member| set.remove(member)).count();
+    let removed = count_ahead(set, &args[2..], Set::prefetch, Set::remove);
     let emptied = set.is_empty();
     drop(object);
     if had_times {

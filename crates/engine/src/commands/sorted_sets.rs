@@ -10,6 +10,8 @@ mod tests;
 
 pub use pop::{End, Popped};
 use redoubt_keyspace::object::{Object, Value};
+use redoubt_values::memory::LOOK_AHEAD;
+use redoubt_values::memory::count_ahead;
 use redoubt_values::{Entry, SortedSet, SortedSetLimits};
 use redoubt_wire::resp::double::DoubleText;
 use redoubt_wire::resp::reply::Reply;
@@ -254,7 +256,8 @@ fn zrem(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
         return Ok(());
     };
     let set = as_sorted_set_mut(&mut object)?;
-    let removed = args[2..].iter().filter(|member| set.remove(member).is_some()).count();
+    let removed =
+        count_ahead(set, &args[2..], SortedSet::prefetch_members, |set, member| set.remove(member).is_some());
     let emptied = set.is_empty();
     drop(object);
     if removed > 0 {
@@ -286,7 +289,10 @@ fn zscore(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
 fn zmscore(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     let set = cx.read(args[1]).map(as_sorted_set).transpose()?;
     reply.array(args.len() - 2);
-    args[2..].iter().for_each(|member| reply_score(set.and_then(|set| set.score(member)), reply));
+    for members in args[2..].chunks(LOOK_AHEAD) {
+        set.inspect(|set| set.prefetch_members(members));
+        members.iter().for_each(|member| reply_score(set.and_then(|set| set.score(member)), reply));
+    }
     Ok(())
 }
 

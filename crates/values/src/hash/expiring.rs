@@ -37,6 +37,16 @@ impl Expiring for Hash {
         Hash::remove(self, field)
     }
 
+    fn prefetch(&self, names: &[&[u8]]) {
+        Hash::prefetch(self, names);
+    }
+
+    fn remove_earliest(&mut self, names: &[&[u8]]) {
+        if let Which::Third(timed) = self.repr.get_mut() {
+            timed.remove_earliest(names);
+        }
+    }
+
     fn expire_at(&mut self, field: &[u8], at_ms: i64, limits: &HashLimits) {
         debug_assert!(self.contains(field), "only a field that is there has an expiry");
         if self.times().is_none() {

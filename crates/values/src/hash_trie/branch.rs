@@ -148,11 +148,10 @@ impl Child {
         }
         let Node::Branch(branch) = &mut self.node else { unreachable!("it was made a branch above") };
         let slot = hashed.slot(level);
-        let mut index = branch.index_of(slot);
-        while branch.must_split(index, len) {
-            branch.split::<L>(index, hashed.hasher, level, memory);
-            index = branch.index_of(slot);
+        while branch.must_split(slot, len) {
+            branch.split::<L>(slot, hashed.hasher, level, memory);
         }
+        let index = branch.index_of(slot);
         branch.children_mut()[index].insert::<L>(hashed, value, level + 1, memory);
         self.count += 1;
     }
@@ -170,7 +169,7 @@ impl Child {
         let slot = hashed.slot(level);
         let index = branch.index_of(slot);
         branch.children_mut()[index].remove::<L>(hashed, level + 1, memory);
-        while branch.merge(branch.index_of(slot), memory) {}
+        while branch.merge(slot, memory) {}
         if let [only] = branch.children()
             && matches!(only.node, Node::Leaf(_))
         {
@@ -223,29 +222,26 @@ impl Branch {
         (self.starts << (SLOTS - 1 - slot)).count_ones() as usize - 1
     }
 
-    /// The first slot of the child at `index` and the number of slots it covers.
-    fn span(&self, index: usize) -> (u32, u32) {
-        let mut starts = self.starts;
-        for _ in 0..index {
-            starts &= starts - 1;
-        }
-        let first = starts.trailing_zeros();
-        starts &= starts - 1;
-        (first, starts.trailing_zeros().min(SLOTS) - first)
+    /// The first slot of the child that covers `slot`, and the number of slots it covers.
+    #[inline]
+    fn span(&self, slot: u32) -> (u32, u32) {
+        let first = slot - (self.starts << (SLOTS - 1 - slot)).leading_zeros();
+        let end = slot + 1 + (self.starts >> slot >> 1).trailing_zeros();
+        (first, end.min(SLOTS) - first)
     }
 
-    /// Whether the child at `index` is a leaf that must be halved before it takes `len` bytes. A leaf of a
+    /// Whether the child at `slot` is a leaf that must be halved before it takes `len` bytes. A leaf of a
     /// single slot is not halved but becomes a branch.
-    fn must_split(&self, index: usize, len: usize) -> bool {
-        match &self.children[index].node {
-            Node::Leaf(leaf) => !leaf.admits(len) && self.span(index).1 > 1,
+    fn must_split(&self, slot: u32, len: usize) -> bool {
+        match &self.children[self.index_of(slot)].node {
+            Node::Leaf(leaf) => !leaf.admits(len) && self.span(slot).1 > 1,
             Node::Branch(_) => false,
         }
     }
 
-    /// Splits the leaf at `index` in two.
-    fn split<L: Layout>(&mut self, index: usize, hasher: &KeyHasher, level: u32, memory: &mut usize) {
-        let (first, slots) = self.span(index);
+    /// Splits the leaf at `slot` in two.
+    fn split<L: Layout>(&mut self, slot: u32, hasher: &KeyHasher, level: u32, memory: &mut usize) {
+        let (index, (first, slots)) = (self.index_of(slot), self.span(slot));
         let middle = first + slots / 2;
         let Node::Leaf(whole) = &self.children[index].node else { unreachable!("only leaves are halved") };
         let halves = whole.halve::<L>(hasher, level, middle);
@@ -254,16 +250,21 @@ impl Branch {
         self.starts |= 1 << middle;
     }
 
-    /// Joins the leaf at `index` with the leaf it was once split from, if both together are at most half full;
+    /// Joins the leaf at `slot` with the leaf it was once split from, if both together are at most half full;
     /// says whether it did.
-    fn merge(&mut self, index: usize, memory: &mut usize) -> bool {
-        let (first, slots) = self.span(index);
+    fn merge(&mut self, slot: u32, memory: &mut usize) -> bool {
+        let (index, (first, slots)) = (self.index_of(slot), self.span(slot));
         if slots == SLOTS {
             return false;
         }
         let buddy = if first & slots == 0 { index + 1 } else { index - 1 };
         let (left, right) = (index.min(buddy), index.max(buddy));
-        if self.span(buddy).1 != slots {
+        if self.span(first ^ slots).1 != slots {
+            return false;
+        }
+        // The counts settle most cases, and spare a look at the other leaf.
+        let counts = [left, right].map(|index| self.children[index].count);
+        if !counts.contains(&0) && counts[0] + counts[1] > leaf::MAX_ENTRIES / 2 {
             return false;
         }
         let (Node::Leaf(one), Node::Leaf(other)) = (&self.children[left].node, &self.children[right].node)
@@ -274,9 +275,7 @@ impl Branch {
             other.clone()
         } else if other.len() == 0 {
             one.clone()
-        } else if one.len() + other.len() <= leaf::MAX_ENTRIES / 2
-            && one.byte_len() + other.byte_len() <= leaf::MAX_BYTES / 2
-        {
+        } else if one.byte_len() + other.byte_len() <= leaf::MAX_BYTES / 2 {
             let mut merged = one.clone();
             merged.absorb(other);
             merged
@@ -284,7 +283,7 @@ impl Branch {
             return false;
         };
         *memory = *memory - memory_of(one) - memory_of(other) + memory_of(&merged);
-        self.starts &= !(1 << self.span(right).0);
+        self.starts &= !(1 << (first | slots));
         self.splice(left..right + 1, [Child::leaf(merged)]);
         true
     }

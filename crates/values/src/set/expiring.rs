@@ -66,6 +66,16 @@ impl Expiring for Set {
         Set::remove(self, member)
     }
 
+    fn prefetch(&self, names: &[&[u8]]) {
+        Set::prefetch(self, names);
+    }
+
+    fn remove_earliest(&mut self, names: &[&[u8]]) {
+        if let Which::First(timed) = self.repr.get_mut() {
+            timed.remove_earliest(names);
+        }
+    }
+
     fn expire_at(&mut self, member: &[u8], at_ms: i64, limits: &SetLimits) {
         debug_assert!(self.contains(member), "only a member that is there has an expiry");
         if self.times().is_none() {

@@ -131,7 +131,7 @@ fn in_all(sets: &Sets, most: usize) -> impl Iterator<Item = Entry<'_>> {
     others.sort_by_key(|set| set.len());
     let smallest = (!others.is_empty()).then(|| others.remove(0));
     let members = smallest.into_iter().flat_map(Set::iter).take(most);
-    members.filter(move |member| member.with_bytes(|member| others.iter().all(|set| set.contains(member))))
+    members.filter(move |member| others.iter().all(|set| set.contains_entry(*member)))
 }
 
 /// The members that all sets have, in the encoding that SINTERSTORE stores.

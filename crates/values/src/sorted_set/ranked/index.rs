@@ -11,7 +11,7 @@
 use super::pages::Pages;
 use super::reserve;
 use crate::Mover;
-use crate::memory::{Ahead, prefetch_whole};
+use crate::memory::{Ahead, LOOK_AHEAD, prefetch_whole};
 
 /// The average number of entries per bucket at which a bucket is added.
 const LOAD: usize = 32;
@@ -111,15 +111,25 @@ impl Index {
 
     /// Calls `visit` with hash and leaf of the first `count` members from the position `cursor` on (more only if they
     /// share one), and returns the cursor to go on with, 0 at the end. `visit` returns how many members it found, as several
-    /// may share hash and leaf; it is called once for all of these.
-    pub(super) fn scan(&self, cursor: u64, count: usize, mut visit: impl FnMut(u32, u32) -> usize) -> u64 {
-        let (mut from, mut found) = (cursor, 0);
+    /// may share hash and leaf; it is called once for all of these. `prefetch` learns of the next leaves before.
+    pub(super) fn scan(
+        &self,
+        cursor: u64,
+        count: usize,
+        prefetch: impl Fn(Ahead<u32>),
+        mut visit: impl FnMut(u32, u32) -> usize,
+    ) -> u64 {
+        let (mut from, mut found, mut ahead) = (cursor, 0, Vec::new());
         while from < 1 << POSITION_BITS && found < count {
             let bucket = self.bucket_of((from as u32).reverse_bits());
             let position = |entry: &Entry| u64::from(entry.hash.reverse_bits());
             let entries = self.buckets.get(bucket).iter().copied();
-            let mut ahead: Vec<_> = entries.filter(|entry| position(entry) >= from).collect();
-            ahead.sort_by_key(position);
+            ahead.clear();
+            ahead.extend(entries.filter(|entry| position(entry) >= from));
+            ahead.sort_unstable_by_key(position);
+            for entries in ahead[..ahead.len().min(count - found)].chunks(LOOK_AHEAD) {
+                prefetch(entries.iter().map(|entry| entry.leaf).collect());
+            }
             // Visit entries with the same scan position together: a cursor cannot separate them.
             for alike in ahead.chunk_by(|a, b| a.hash == b.hash) {
                 if found >= count {
@@ -251,7 +261,7 @@ mod tests {
             let mut seen: HashMap<u32, usize> = HashMap::new();
             let mut cursor = 0;
             loop {
-                cursor = index.scan(cursor, 10, |_, leaf| {
+                cursor = index.scan(cursor, 10, drop, |_, leaf| {
                     *seen.entry(leaf).or_default() += 1;
                     1
                 });
@@ -278,7 +288,7 @@ mod tests {
         index.insert(7, 2);
         let mut calls = Vec::new();
         assert_eq!(
-            index.scan(0, 10, |hash, leaf| {
+            index.scan(0, 10, drop, |hash, leaf| {
                 calls.push((hash, leaf));
                 1
             }),

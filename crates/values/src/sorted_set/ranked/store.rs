@@ -247,7 +247,8 @@ impl Store {
 
     /// Calls `visit` with members and scores; see [`Index::scan`].
     pub(super) fn scan(&self, cursor: u64, count: usize, mut visit: impl FnMut(&[u8], f64)) -> u64 {
-        self.index.scan(cursor, count, |hash, id| {
+        let prefetch = |ids: Ahead<u32>| _ = self.prefetch_leaves(ids.into_iter(), Leaf::prefetch_marks);
+        self.index.scan(cursor, count, prefetch, |hash, id| {
             let leaf = self.leaf(id);
             let tagged = leaf.tagged(tag_of(hash)).filter(|&at| self.hash(leaf.member(at)) == hash);
             tagged.map(|at| visit(leaf.member(at), leaf.score(at))).count()
