@@ -71,6 +71,11 @@ fn with_peers_filters_of_clients() {
 }
 
 #[test]
+fn with_peers_users() {
+    compare(Redis8, &[], |dice| templates::commands(dice, templates::USERS));
+}
+
+#[test]
 fn with_redis_server_sorted_sets() {
     compare(Redis7, &[], |dice| vec![words(sorted_sets::sorted_set_command(dice).split(' '))]);
 }

@@ -73,7 +73,7 @@ pub const TYPES: &[Type] = &[
             "SORT key ALPHA DESC LIMIT 1 5",
             "SORT key ALPHA GET # GET hash:*->a",
             "DEL page ; RPUSH page els els els ; SORT page BY nosort LIMIT index index ASC|DESC",
-            "SORT key ALPHA ASC|DESC LIMIT index index",
+            "SORT|SORT_RO key ALPHA ASC|DESC LIMIT index index",
         ],
     },
     Type {
@@ -87,6 +87,7 @@ pub const TYPES: &[Type] = &[
             "SMISMEMBER key els",
             "SMOVE key key el",
             "SPOP key 1000|0|x",
+            "SUNIONSTORE pool key key key ; SPOP pool 1|2|5|9 ; SCARD pool ; DEL pool",
             "SMEMBERS key",
             "SUNION key key",
             "SINTER key key",
@@ -141,6 +142,8 @@ pub const TYPES: &[Type] = &[
             "ZCOUNT key 0x1p-80|-0x1.8p1 float",
             "SORT key ALPHA DESC LIMIT 0 4",
             "ZUNIONSTORE page 1 key ; SORT page BY nosort LIMIT index index ASC|DESC",
+            "ZSCAN key 0 COUNT 1000 MATCH *1*|?|[a-f]",
+            "ZRANDMEMBER key 1000 WITHSCORES",
             "ZDIFF 4 key key set:0 key WITHSCORES",
         ],
     },
@@ -158,6 +161,8 @@ pub const TYPES: &[Type] = &[
             "EXPIREAT any 4102444800",
             "PERSIST any",
             "PEXPIRETIME any",
+            "KEYS *:1|s*|{set}*|?ash:[0-2]",
+            "SCAN 0 COUNT 1000 MATCH *:1|s*|{set}* TYPE set|string",
         ],
     },
 ];
@@ -178,6 +183,7 @@ pub const EXPIRING: &[Type] = &[Type {
         "HEXPIRETIME|HPEXPIRETIME|HPERSIST|HGETDEL key fields",
         "HEXPIRETIME|HPERSIST|HGETDEL|HGETEX key FIELDS|x index els",
         "HEXPIREAT key 4102444800 FIELDS|x index els",
+        "HPERSIST key FIELDS 2 a b ; HTTL|HPTTL key FIELDS 2 a b",
         "HGETEX key PERSIST| fields",
         "HGETEX key EXAT 4102444803|-1 fields",
         "HGETEX key EX|PXAT 0 FIELDS 1 el",
@@ -327,6 +333,18 @@ pub const FILTERS: &[Type] = &[Type {
         "CLIENT LIST NAME a|b CAPA|NOT-CAPA r",
         "CLIENT LIST|KILL NAME a|b MAXAGE|IDLE 100000 SKIPME no",
         "CLIENT KILL NAME a|b",
+    ],
+}];
+
+/// The rules of users.
+pub const USERS: &[Type] = &[Type {
+    name: "none",
+    commands: &[
+        "ACL SETUSER a|b on|off|reset|nopass|>x|<x ~a*|%R~b|allkeys|resetkeys| &c|resetchannels|allchannels|",
+        "ACL SETUSER a|b +get|-get|+@read|-@all|+config|+nothing|(+set)|clearselectors",
+        "ACL DELUSER a|b",
+        "ACL DRYRUN a|b GET a1|b|c",
+        "ACL LIST|USERS",
     ],
 }];
 

@@ -283,11 +283,13 @@ pub fn pending_entries(server: &mut Server, key: &[u8], group: &[u8]) -> String 
 /// A reply as text, with its elements sorted if they have no order.
 fn comparable(command: &Words, reply: &[u8]) -> String {
     let together = match &command[0][..] {
-        b"SMEMBERS" | b"SUNION" | b"SINTER" | b"SDIFF" | b"SSCAN" | b"SRANDMEMBER" | b"SPOP" | b"HKEYS"
-        | b"HVALS" => 1,
+        // Which members leave this set is random.
+        b"SPOP" if command[1] == b"pool" => return strings(reply).len().to_string(),
+        b"KEYS" | b"SCAN" | b"SMEMBERS" | b"SUNION" | b"SINTER" | b"SDIFF" | b"SSCAN" | b"SRANDMEMBER"
+        | b"SPOP" | b"HKEYS" | b"HVALS" => 1,
         b"HSCAN" if command.contains(&b"NOVALUES".to_vec()) => 1,
         b"ZSCAN" if command.contains(&b"NOSCORES".to_vec()) => 1,
-        b"HGETALL" | b"HSCAN" | b"HRANDFIELD" | b"ZSCAN" => 2,
+        b"HGETALL" | b"HSCAN" | b"HRANDFIELD" | b"ZRANDMEMBER" | b"ZSCAN" => 2,
         b"HEXPIREAT" | b"HGETEX" | b"HSETEX" if is_about_fields_clause(reply) => {
             return "a malformed FIELDS clause".into();
         }
