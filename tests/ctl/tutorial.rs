@@ -10,7 +10,7 @@ use tokio::process::Command;
 use crate::site::LIMIT;
 use crate::{Run, run, scratch};
 
-const TUTORIAL: &str = "docs/getting-started.md";
+const TUTORIAL: &str = "docs/one-machine.md";
 
 /// A second terminal beside `make up`.
 struct Desk {
