@@ -67,7 +67,7 @@ fn quarters(series: &[u64]) -> [(u64, u64); 4] {
 
 fn is_level(name: &str, series: &[u64]) -> bool {
     let [_, (_, peak), _, (median, _)] = quarters(series);
-    // With huge pages, each full synchronisation leaves a node with another amount of resident memory (docs/sizing.md).
+    // With huge pages, each full synchronisation leaves a node with another amount of resident memory.
     let percent = if name.contains("node@") && name.ends_with("memory KiB") { 15 } else { 5 };
     median <= peak + if name.ends_with("KiB") { (peak * percent / 100).max(1024) } else { 2 }
 }
