@@ -1,0 +1,1 @@
+../../../configs/lab/disk-full-master.yaml

@@ -1,0 +1,1 @@
+../../../configs/lab/disk-hangs-master.yaml

@@ -1,0 +1,1 @@
+../../../configs/lab/flapping-line.yaml

@@ -1,0 +1,1 @@
+../../../configs/lab/kills-at-once.yaml

@@ -1,0 +1,1 @@
+../../../configs/lab/lost-volume.yaml

@@ -1,0 +1,1 @@
+../../../configs/lab/vip-cable.yaml
