@@ -8,7 +8,7 @@ use serde::Deserialize;
 use super::{SYSTEMS, TITLES, cells, faults, lacking, whole};
 use crate::bench::speed::everyday;
 use crate::bench::table::Table;
-use crate::bench::{archive, by_size, memory, saves, speed, throughput, wide};
+use crate::bench::{memory, saves, speed, throughput, wide};
 
 /// The rounds of one system in `bench vip`.
 #[derive(Deserialize)]
@@ -54,10 +54,6 @@ pub fn of_the_set(samples: &[throughput::Sample]) -> Result<String> {
     table(&throughput::cost_table(samples, title))
 }
 
-pub fn of_a_node(samples: &[by_size::Sample]) -> Result<String> {
-    table(&by_size::table("nodes", samples, |name, _| title(name)))
-}
-
 /// The requests a second of so many systems, of which Redoubt is the first.
 pub fn rates(samples: &[throughput::Sample], label: &str, systems: usize) -> Result<String> {
     let rates = throughput::rates(samples, label);
@@ -74,11 +70,6 @@ pub fn worst_rows(samples: &[wide::Sample]) -> Result<String> {
     // The names of rows may hold a dash, so only the median is checked.
     complete(table.body().last().map_or(&[][..], Vec::as_slice))?;
     Ok(table.markdown().trim_end().into())
-}
-
-/// The first so many figures in a row of `bench archive`.
-pub fn archive(rounds: &[Vec<archive::Sample>], label: &str, figures: usize) -> Result<String> {
-    complete(&row(&archive::table(rounds), label)?[..figures])
 }
 
 pub fn memory(costs: &[memory::Cost], data: &str) -> Result<String> {

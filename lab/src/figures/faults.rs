@@ -72,14 +72,6 @@ pub fn lost(column: &Column<'_>) -> Result<String> {
     ))
 }
 
-/// The jobs that were lost in all rounds, and those that were handed out again.
-pub fn jobs(column: &Column<'_>) -> Result<String> {
-    let total = |key| figure(column, key).map(|spread| number(spread.values.iter().sum()));
-    let bound = if column.rounds_unchecked > 0 { "at least " } else { "" };
-    let [lost, repeated, all] = ["jobs_lost", "jobs_repeated", "jobs_acknowledged"].map(total);
-    Ok(format!("{bound}{} lost, {} repeated, of {}{}", lost?, repeated?, all?, dagger(column)))
-}
-
 /// A row for each scenario.
 pub fn scenarios(reports: &[Report<'_>]) -> Result<String> {
     let cell = |column: &Column<'_>| {

@@ -8,7 +8,7 @@ use redoubt_harness::error::{LabError, Result};
 use super::store::Store;
 use super::template::{self, Step};
 use super::{SCENARIOS, SYSTEMS, cells, chart, costs, faults};
-use crate::bench::{clients, undo};
+use crate::bench::clients;
 use crate::report::figures::{Column, Report, number};
 
 /// The results so far.
@@ -58,13 +58,9 @@ impl<'a> Page<'a> {
         match kind {
             "outage" => costs::failovers(&store.results::<Vec<_>>(step)?),
             "cost" => costs::of_the_set(&store.results::<Vec<_>>(step)?),
-            "scale" => costs::of_a_node(&store.results::<Vec<_>>(step)?),
             "rates" => costs::rates(&store.results::<Vec<_>>(step)?, label, SYSTEMS.len()),
             "own-rate" => costs::rates(&store.results::<Vec<_>>(step)?, label, 1),
             "libraries" => costs::table(&clients::summary(&store.results::<Vec<_>>(step)?)),
-            "archive" => costs::archive(&store.results::<Vec<_>>(step)?, label, 2),
-            "undo" => costs::table(&undo::table(&store.results::<Vec<_>>(step)?)),
-            "archive-alone" => costs::archive(&store.results::<Vec<_>>(step)?, label, 1),
             "speed" => costs::speed(&store.results::<Vec<_>>(step)?, label),
             "wide" => costs::worst_rows(&store.results::<Vec<_>>(step)?),
             "memory" => costs::memory(&store.results::<Vec<_>>(step)?, label),
@@ -80,7 +76,6 @@ fn of_comparison(comparison: &Comparison, kind: &str, words: &[&str]) -> Result<
     let cell = |column: &Column<'_>| match kind {
         "outage" => faults::outage(column),
         "lost" => faults::lost(column),
-        "jobs" => faults::jobs(column),
         "rounds" => Ok(column.rounds.to_string()),
         key => Ok(number(faults::figure(column, key)?.median)),
     };

@@ -206,26 +206,6 @@ async fn a_missing_figure_is_an_error() {
 }
 
 #[test]
-fn the_table_of_large_clusters_has_medians_for_each_size_under_the_manuals_headings() {
-    let mut samples = Vec::new();
-    for (size, round, factor) in [(6, 1, 1), (48, 1, 9), (48, 2, 2), (48, 3, 3)] {
-        for (system, value) in [("redoubt-node", 1), ("redis-8.8", 5), ("valkey-9.1", 4)] {
-            let value = value * factor;
-            samples.push(json!({"system": system, "version": "1", "size": size, "round": round, "figure": "kB", "value": value}));
-        }
-    }
-    let table = |samples: &[_]| costs::of_a_node(&serde_json::from_value::<Vec<_>>(json!(samples)).unwrap());
-    assert_eq!(
-        table(&samples).unwrap(),
-        "|  | nodes | Redoubt | Redis 8.8 | Valkey 9.1 | of the best other |
-|---|--:|--:|--:|--:|--:|
-| kB | 6 | 1.0 | 5.0 | 4.0 | 0.25 |
-| kB | 48 | 3.0 | 15.0 | 12.0 | 0.25 |"
-    );
-    assert!(table(&samples[..4]).is_err() && table(&[]).is_err());
-}
-
-#[test]
 fn the_real_templates_name_only_their_steps_and_leave_the_settings_of_init_alone() {
     let (it, root) = (Repository::new(), Path::new(env!("CARGO_MANIFEST_DIR")).join(".."));
     let steps = template::steps(&root).unwrap();
@@ -250,8 +230,6 @@ fn the_real_templates_name_only_their_steps_and_leave_the_settings_of_init_alone
         } else {
             assert!(scenario.directives().is_empty(), "{}", step.name);
         }
-        // Only the sections on jobs and on large clusters say that their servers hold few keys.
-        let keys = if step.name == "loss/jobs" || step.is_in("large") { 0 } else { 1_000_000 };
-        assert_eq!((scenario.down_after_ms, scenario.dataset.keys), (INIT_DOWN_AFTER_MS, keys));
+        assert_eq!((scenario.down_after_ms, scenario.dataset.keys), (INIT_DOWN_AFTER_MS, 1_000_000));
     }
 }
