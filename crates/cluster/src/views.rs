@@ -149,10 +149,11 @@ impl Cluster {
     /// They include its predecessor from the moment of a switchover, since clients read the slot map just then, and keep
     /// it. With a map in which a master has no replica, phpredis crashes at the next failover.
     fn working_replicas(&self, master: Key) -> Vec<(Key, &Node)> {
+        let shard = &self.members[master].shard;
         let works = |(key, node): &(Key, &Node)| {
             let follows = node.master() == Some(master) && self.offset_of(*key) > 0;
-            let will_follow = self.has_just_handed_over(*key) && node.shard == self.members[master].shard;
-            !node.has_failed() && (follows || will_follow)
+            let will_follow = || node.shard == *shard && self.has_just_handed_over(*key);
+            (follows || will_follow()) && !node.has_failed()
         };
         in_order(self.members.iter().filter(works))
     }

@@ -1,6 +1,7 @@
 //! DUMP and RESTORE: a single value, serialized as in RDB files.
 
-use redoubt_keyspace::object::{Object, Value};
+use redoubt_keyspace::object::{Object, Value, ValueRef};
+use redoubt_keyspace::trash::SIZE_SAMPLES;
 use redoubt_persist::rdb::{
     COMMON_VERSION, EncodeOptions, ReadOptions, dump_payload, dump_within, dump_without_producers,
     parse_payload, payload_version,
@@ -9,6 +10,7 @@ use redoubt_values::{Expiring, Hash};
 use redoubt_wire::resp::reply::Reply;
 
 use super::args::{self, is};
+use super::work::READ_AT_ONCE;
 use super::{Cx, Row, bless, table};
 use crate::config::{Config, KeyspaceEvents};
 use crate::error::{CommandError, Handled, SYNTAX};
@@ -19,6 +21,9 @@ pub const ROWS: &[Row] =
 
 /// The bytes of a DUMP payload besides the value: type, version and checksum.
 const FRAME_BYTES: usize = 1 + 2 + 8;
+
+/// The bytes of a value whose encoding takes about as long as the reply for one element.
+const ELEMENT_BYTES: usize = 128;
 
 /// The options for encoding values, from the configuration.
 pub(super) fn encode_options(config: &Config) -> EncodeOptions {
@@ -33,11 +38,17 @@ pub(super) fn serialized_length(config: &Config, object: &Object) -> usize {
 /// DUMP key.
 fn dump(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     let options = encode_options(cx.config());
-    match cx.read(args[1]) {
-        Some(object) => match dump_within(object.value(), &options, reply.room()) {
-            Some(payload) => reply.bulk(&payload),
-            None => reply.charge(reply.room()),
-        },
+    let write = move |value: ValueRef<'_>, reply: &mut Reply| match dump_within(value, &options, reply.room())
+    {
+        Some(payload) => reply.bulk(&payload),
+        None => reply.charge(reply.room()),
+    };
+    match cx.read(args[1]).map(|object| (object.value(), object.memory_usage(SIZE_SAMPLES) / ELEMENT_BYTES)) {
+        Some((value, ..=READ_AT_ONCE)) => write(value, reply),
+        Some((value, elements)) => {
+            let value = value.to_value();
+            cx.read_all(value, elements, move |value, reply| write(value.into(), reply), reply)
+        }
         None => reply.null(),
     }
     Ok(())

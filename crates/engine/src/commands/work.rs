@@ -85,7 +85,7 @@ impl Work {
 
 impl Cx<'_> {
     /// Answers with `write`, which reads `elements` elements of `value`: at once if they are few.
-    pub(super) fn read_all<T: Clone + Send + Sync + 'static>(
+    pub(super) fn read_all<T: Send + Sync + 'static>(
         &mut self,
         value: T,
         elements: usize,

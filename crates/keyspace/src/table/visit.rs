@@ -69,6 +69,10 @@ impl Table {
             return 0;
         }
         let range = self.range_at(Self::position(cursor));
+        // The call before has prefetched the next bucket, so its objects can follow now.
+        let next = self.range_at(range.last.wrapping_add(1));
+        super::prefetch(self.head(next.last.wrapping_add(1).reverse_bits()).as_ptr());
+        self.prefetch_chain(next.index);
         self.visit(range.index, Bucket::occupied, f);
         range.last.wrapping_add(1).reverse_bits()
     }

@@ -118,15 +118,22 @@ impl SortedSet {
     pub fn from_sorted<M: AsRef<[u8]>>(members: &[(M, f64)], limits: &SortedSetLimits) -> Self {
         let longest = members.iter().map(|(member, _)| member.as_ref().len()).max().unwrap_or(0);
         let mut set = Self::for_members(members.len(), longest, limits);
-        for (member, score) in members {
-            match set.repr_mut() {
-                Repr::Packed(pack) => packed::push(pack, member.as_ref(), *score),
-                Repr::Tree(tree) => {
-                    tree.insert(member.as_ref(), *score);
-                }
+        match set.repr_mut() {
+            Repr::Packed(pack) => {
+                members.iter().for_each(|(member, score)| packed::push(pack, member.as_ref(), *score))
             }
+            Repr::Tree(tree) => members.chunks(Self::RUN).for_each(|run| _ = tree.insert_new(run)),
         }
         set
+    }
+
+    /// The number of members that [`Self::load`] takes most quickly.
+    pub const RUN: usize = ranked::RUN;
+
+    /// Adds members to a set from [`Self::for_loading`], most quickly if they are in order, and all before or all behind its own.
+    /// Says whether all are new. If not, the set is of no use any more.
+    pub fn load<M: AsRef<[u8]>>(&mut self, members: &[(M, f64)], limits: &SortedSetLimits) -> bool {
+        self.become_tree(limits).insert_new(members)
     }
 
     /// Builds a sorted set from a loaded listpack, in the encoding that its size requires. Refuses a member without a

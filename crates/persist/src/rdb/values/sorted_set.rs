@@ -2,7 +2,6 @@
 //! up to 6.2 small sorted sets were packed in ziplists.
 
 use redoubt_keyspace::object::Value;
-use redoubt_values::memory::{Ahead, LOOK_AHEAD};
 use redoubt_values::{ListPack, SortedSet};
 
 use super::super::encode::{Encoder, Head};
@@ -52,7 +51,7 @@ pub(super) enum Reader {
     /// Reading a sorted set member by member; the count has not been read yet.
     Counted { kind: u8 },
     /// Reading a sorted set member by member; `member` holds one whose score has not arrived yet. Those in `batch`
-    /// are prefetched together before they are added.
+    /// are added together.
     Members { kind: u8, left: u64, member: Option<Vec<u8>>, batch: Vec<(Vec<u8>, f64)>, set: SortedSet },
 }
 
@@ -101,12 +100,13 @@ impl Reader {
                     let is_long = member.len() > BATCHED_BYTES;
                     batch.push((member, score));
                     *left -= 1;
-                    if batch.len() == LOOK_AHEAD || *left == 0 || is_long {
-                        set.prefetch_members(&Ahead::from_iter(batch.iter().map(|(member, _)| &member[..])));
-                        if batch.drain(..).any(|(member, score)| set.insert(&member, score, limits).is_some())
-                        {
+                    if batch.len() == SortedSet::RUN || *left == 0 || is_long {
+                        // Servers write the last member first.
+                        batch.reverse();
+                        if !set.load(batch, limits) {
                             return Err(scanner.corrupt("Duplicate zset fields detected").into());
                         }
+                        batch.clear();
                     }
                 }
             }

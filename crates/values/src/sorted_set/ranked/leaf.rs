@@ -108,24 +108,31 @@ impl Leaf {
 
     /// Builds a leaf from ranges of other leaves, which follow each other in order.
     pub(super) fn join(parts: &[(&Leaf, Range<usize>)]) -> Self {
-        let members = || parts.iter().flat_map(|(leaf, range)| range.clone().map(move |at| (*leaf, at)));
-        let first = members().next().map_or(0, |(leaf, at)| leaf.score(at).to_bits());
-        let differing = members().fold(0, |all, (leaf, at)| all | (leaf.score(at).to_bits() ^ first));
-        let (count, frame) = (members().count(), Frame::new(first, differing));
-        let text: usize = members().map(|(leaf, at)| leaf.member(at).len()).sum();
+        let members = parts.iter().flat_map(|(leaf, range)| range.clone().map(move |at| (*leaf, at)));
+        Leaf::of_all(members.map(|(leaf, at)| (leaf.member(at), leaf.score(at), leaf.tags()[at])))
+    }
+
+    /// Builds a leaf from members with their scores and tags, which are in order and fit.
+    pub(super) fn of_all<'a>(members: impl Iterator<Item = (&'a [u8], f64, u8)> + Clone) -> Self {
+        let first = members.clone().next().map_or(0, |(_, score, _)| score.to_bits());
+        let (mut count, mut text, mut differing) = (0, 0, 0);
+        for (member, score, _) in members.clone() {
+            (count, text, differing) =
+                (count + 1, text + member.len(), differing | (score.to_bits() ^ first));
+        }
+        let frame = Frame::new(first, differing);
         let width = usize::from(frame.width);
         let mut joined = Leaf { bytes: Vec::new(), frame, count: count as u8 };
         reserve(&mut joined.bytes, text + (width + MARKS) * count);
         joined.bytes.resize(text + (width + MARKS) * count, 0);
         let (Parts { ends, scores, tags, seats }, bytes) = (joined.parts(), &mut joined.bytes);
         let mut end = 0;
-        for (to, (leaf, at)) in members().enumerate() {
-            let member = leaf.member(at);
+        for (to, (member, score, tag)) in members.enumerate() {
             bytes[end..][..member.len()].copy_from_slice(member);
             end += member.len();
             bytes[ends + 2 * to..][..2].copy_from_slice(&(end as u16).to_le_bytes());
-            frame.write(leaf.score(at), &mut bytes[scores + width * to..][..width]);
-            (bytes[tags + to], bytes[seats + to]) = (leaf.tags()[at], to as u8);
+            frame.write(score, &mut bytes[scores + width * to..][..width]);
+            (bytes[tags + to], bytes[seats + to]) = (tag, to as u8);
         }
         joined
     }

@@ -38,9 +38,12 @@ use store::{Found, Store};
 use triomphe::Arc;
 
 pub use super::bound::Bound;
+use super::order;
 use crate::memory::{Ahead, prefetch_whole, size_class};
 use crate::unshared;
 
+/// The number of members for which [`Ranked::insert_new`] is quickest.
+pub const RUN: usize = leaf::MAX_MEMBERS;
 /// The maximum number of children of a branch.
 const FANOUT: usize = 32;
 /// The number of children below which a branch tries to merge with a neighbour.
@@ -176,6 +179,32 @@ impl Ranked {
             });
         }
         old.map(|old| old.score)
+    }
+
+    /// Adds members, and says whether all are new. If not, the set is of no use any more. That is quickest for [`RUN`] of them
+    /// that are in order, and all before or all behind the set's own: they make one leaf.
+    pub fn insert_new<M: AsRef<[u8]>>(&mut self, members: &[(M, f64)]) -> bool {
+        let ([first, ..], [.., last]) = (members, members) else { return true };
+        let own = |rank| self.get(rank).expect("the set is not empty");
+        let is_first = self.is_empty() || order(&(last.0.as_ref(), last.1), &own(0)).is_lt();
+        let makes_leaf = (is_first || order(&own(self.len() - 1), &(first.0.as_ref(), first.1)).is_lt())
+            && members.len() <= RUN
+            && members.iter().map(|(member, _)| member.as_ref().len()).sum::<usize>() <= leaf::MAX_BYTES
+            && members.is_sorted_by(|a, b| order(a, b).is_lt());
+        if !makes_leaf {
+            return members.iter().all(|(member, score)| self.insert(member.as_ref(), *score).is_none());
+        }
+        let members =
+            Vec::from_iter(members.iter().map(|(member, score)| self.store.member(*score, member.as_ref())));
+        let add_leaf = |store: &mut Store, children: &mut Vec<Child>, at: usize, _| {
+            let (id, are_new) = store.insert_leaf(&members);
+            add(children, at + usize::from(!is_first), Child::leaf(id, store));
+            are_new
+        };
+        match self.len() {
+            0 => add_leaf(&mut self.store, unshared(&mut self.root), 0, 0),
+            len => self.descend(Sought::Rank(if is_first { 0 } else { len - 1 }), add_leaf),
+        }
     }
 
     /// Removes a member; returns the score that it had.

@@ -15,7 +15,7 @@ use super::pages::Pages;
 use super::{Child, Member, tag_of};
 use crate::bytes::hash_of;
 use crate::memory::defrag::in_two_parts;
-use crate::memory::{Ahead, prefetch, prefetch_whole};
+use crate::memory::{Ahead, LOOK_AHEAD, prefetch, prefetch_whole};
 use crate::{Mover, unshared};
 
 /// The slot for a leaf number: in use, or free for the next leaf.
@@ -158,6 +158,26 @@ impl Store {
         let id = self.name(Leaf::of(new));
         self.enter(new, id);
         id
+    }
+
+    /// Adds members, which are in order and fit, in a leaf of their own. Returns its id, and whether all members are new.
+    pub(super) fn insert_leaf(&mut self, members: &[Member<'_>]) -> (u32, bool) {
+        let id = self.name(Leaf::of_all(members.iter().map(|new| (new.bytes, new.score, new.tag()))));
+        let mut are_new = true;
+        for (at, new) in members.iter().enumerate() {
+            if at.is_multiple_of(LOOK_AHEAD) {
+                self.index
+                    .prefetch(&Ahead::from_iter(members[at..].iter().take(LOOK_AHEAD).map(|next| next.hash)));
+            }
+            // Another member with the same hash may lead to this leaf, and so to the member itself.
+            let mut leaves = self.index.leaves_of(new.hash);
+            are_new &= leaves.all(|other| {
+                self.leaf(other).find(new.tag(), new.bytes).is_none_or(|found| (other, found) == (id, at))
+            });
+            drop(leaves);
+            self.enter(new, id);
+        }
+        (id, are_new)
     }
 
     #[inline]

@@ -204,3 +204,23 @@ fn a_scan_finds_once_what_stays_even_if_its_score_changes() {
     let expected = (0..COUNT).map(|number| format!("member:{number:013}").into_bytes());
     assert!(seen.into_iter().eq(expected));
 }
+
+#[test]
+fn runs_are_added_at_either_end_and_in_the_middle_and_a_repeated_member_is_noticed() {
+    let run = |number: usize| -> Model {
+        Vec::from_iter(
+            (number * RUN..(number + 1) * RUN).map(|n| ((n / 3) as f64, format!("{n:06}").into_bytes())),
+        )
+    };
+    let insert = |set: &mut Ranked, run: &Model| {
+        set.insert_new(&Vec::from_iter(run.iter().map(|(score, member)| (member, *score))))
+    };
+    let mut set = Ranked::new(7);
+    for number in (0..70).rev().chain(71..140).chain([70]) {
+        assert!(insert(&mut set, &run(number)));
+    }
+    check(&set, &(0..140).flat_map(run).collect());
+    for repeated in [&b"000005"[..], b"new"] {
+        assert!(!insert(&mut set.clone(), &vec![(1e9, b"new".to_vec()), (2e9, repeated.to_vec())]));
+    }
+}
