@@ -23,6 +23,7 @@ mod tests;
 
 use std::cmp::Ordering;
 
+use ordered::Finger;
 use triomphe::Arc;
 
 use super::unshared;
@@ -42,7 +43,8 @@ pub trait Leaf: Clone {
 #[derive(Debug, Clone)]
 pub struct Rope<L> {
     root: Option<Child<L>>,
-    height: usize,
+    height: u32,
+    finger: Finger,
 }
 
 /// A subtree with its weight. At height 0 it is a leaf.
@@ -70,7 +72,7 @@ impl<L: Leaf> Rope<L> {
 
     /// A rope without leaves.
     pub fn new() -> Self {
-        Rope { root: None, height: 0 }
+        Rope { root: None, height: 0, finger: Finger::default() }
     }
 
     /// Sum of the weights of all leaves.
@@ -324,11 +326,11 @@ impl<L: Leaf> Rope<L> {
     }
 
     /// Builds a rope from some children of a branch of `height`.
-    fn of_children(children: Vec<Child<L>>, height: usize) -> Self {
+    fn of_children(children: Vec<Child<L>>, height: u32) -> Self {
         if children.is_empty() {
             return Self::new();
         }
-        let mut rope = Rope { root: Some(Child::branch(children)), height };
+        let mut rope = Rope { root: Some(Child::branch(children)), height, finger: Finger::default() };
         rope.lower();
         rope
     }
@@ -399,7 +401,7 @@ impl<L: Leaf> Child<L> {
         }
     }
 
-    fn leaf_count(&self, height: usize) -> usize {
+    fn leaf_count(&self, height: u32) -> usize {
         match &*self.node {
             Node::Leaf(_) => 1,
             Node::Branch(children) if height == 1 => children.len(),
@@ -464,7 +466,7 @@ impl<L: Leaf> Child<L> {
     }
 
     /// Adds a subtree of lower height at the end of a branch. Returns the children that no longer fit, as a branch.
-    fn attach_back(&mut self, height: usize, child: Child<L>, child_height: usize) -> Option<Child<L>> {
+    fn attach_back(&mut self, height: u32, child: Child<L>, child_height: u32) -> Option<Child<L>> {
         self.weight += child.weight;
         let children = self.children_mut();
         if height == child_height + 1 {
@@ -479,7 +481,7 @@ impl<L: Leaf> Child<L> {
     }
 
     /// Adds a subtree of lower height at the start of a branch. Returns the children that no longer fit, as a branch.
-    fn attach_front(&mut self, height: usize, child: Child<L>, child_height: usize) -> Option<Child<L>> {
+    fn attach_front(&mut self, height: u32, child: Child<L>, child_height: u32) -> Option<Child<L>> {
         self.weight += child.weight;
         let children = self.children_mut();
         if height == child_height + 1 {
@@ -493,9 +495,9 @@ impl<L: Leaf> Child<L> {
     }
 
     /// Splits a subtree of `height` into two ropes at `offset`.
-    fn split(mut self, height: usize, offset: usize) -> (Rope<L>, Rope<L>) {
+    fn split(mut self, height: u32, offset: usize) -> (Rope<L>, Rope<L>) {
         if offset == 0 || offset == self.weight {
-            let mut whole = Rope { root: Some(self), height };
+            let mut whole = Rope { root: Some(self), height, finger: Finger::default() };
             whole.lower();
             return if offset == 0 { (Rope::new(), whole) } else { (whole, Rope::new()) };
         }

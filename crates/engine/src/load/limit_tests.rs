@@ -33,7 +33,11 @@ fn large_commands() -> Vec<Words> {
     h.run_args(h.client, &[b"FUNCTION", b"LOAD", library("dumped", &format!("--{long}\n")).as_bytes()]);
     let [string, hash, libraries] = [[&b"DUMP"[..], b"string"], [b"DUMP", b"hash"], [b"FUNCTION", b"DUMP"]]
         .map(|command| {
-            decode(&h.run_args(h.client, &command)).unwrap().unwrap().0.as_bytes().unwrap().to_vec()
+            // Outside of a transaction, a long payload would be left to the driver.
+            h.run("MULTI");
+            h.run_args(h.client, &command);
+            let replies = decode(&h.run_args(h.client, &[b"EXEC"])).unwrap().unwrap().0;
+            replies.as_slice().unwrap()[0].as_bytes().unwrap().to_vec()
         });
     let script = |code: &str| words(&[b"EVAL", code.as_bytes(), b"0"]);
     vec![

@@ -1,6 +1,19 @@
 //! Ropes whose leaves are in an order of their own, such as that of stream IDs.
 
+use std::sync::atomic::AtomicU32;
+use std::sync::atomic::Ordering::Relaxed;
+
 use super::{Child, Leaf, Node, Rope, child_near_end, unshared};
+
+/// An offset at which a search has ended. It is only a hint, so any value is allowed.
+#[derive(Debug, Default)]
+pub(super) struct Finger(AtomicU32);
+
+impl Clone for Finger {
+    fn clone(&self) -> Self {
+        Finger::default()
+    }
+}
 
 impl<L: Leaf> Rope<L> {
     /// The offset after all leaves for which `before` is true. Those must be the rope's first leaves.
@@ -23,6 +36,20 @@ impl<L: Leaf> Rope<L> {
                 }
             }
         }
+    }
+
+    /// [`Rope::last_before`] for searches that often end where the one before did. `reaches` is true only for a leaf behind which
+    /// `before` is false.
+    pub fn last_before_again(
+        &self,
+        before: impl Fn(&L) -> bool,
+        reaches: impl Fn(&L) -> bool,
+    ) -> Option<(usize, &L)> {
+        let offset = self.finger.0.load(Relaxed) as usize;
+        if let Some((leaf, inner)) = self.locate(offset).filter(|(leaf, _)| before(leaf) && reaches(leaf)) {
+            return Some((offset - inner, leaf));
+        }
+        self.last_before(before).inspect(|(begin, _)| self.finger.0.store(*begin as u32, Relaxed))
     }
 
     /// [`Rope::locate`] for a change that leaves the leaf's weight as it is. It copies what a frozen copy still shares.

@@ -20,7 +20,7 @@ impl Leaf for Piece {
 impl<L: Leaf> Rope<L> {
     /// Panics unless the invariants at the top of the module hold.
     pub(crate) fn check(&self) {
-        fn visit<L: Leaf>(child: &Child<L>, height: usize) -> usize {
+        fn visit<L: Leaf>(child: &Child<L>, height: u32) -> usize {
             match &*child.node {
                 Node::Leaf(leaf) => {
                     assert_eq!(height, 0, "all leaves lie at one depth");

@@ -4,8 +4,6 @@
 //! kept in chunks of a rope, so that a change moves one chunk at most, and a snapshot freezes them at no cost.
 
 use std::borrow::Borrow;
-use std::sync::atomic::AtomicUsize;
-use std::sync::atomic::Ordering::Relaxed;
 
 use super::StreamId;
 use crate::rope::{Leaf, Rope};
@@ -52,22 +50,14 @@ struct Spot<'a, T> {
 }
 
 /// A collection of items, sorted by their keys.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Sorted<T> {
     chunks: Rope<Chunk<T>>,
-    /// A rank at which the last search in the middle has ended. The next key is often a neighbour. Any value is allowed.
-    finger: AtomicUsize,
-}
-
-impl<T: Clone> Clone for Sorted<T> {
-    fn clone(&self) -> Self {
-        Sorted { chunks: self.chunks.clone(), finger: AtomicUsize::new(0) }
-    }
 }
 
 impl<T: Keyed> Default for Sorted<T> {
     fn default() -> Self {
-        Sorted { chunks: Rope::new(), finger: AtomicUsize::new(0) }
+        Sorted { chunks: Rope::new() }
     }
 }
 
@@ -91,7 +81,10 @@ impl<T: Keyed> Sorted<T> {
         } else {
             let Chunk(first) = self.chunks.first()?;
             let is_behind = first[first.len() - 1].key() < key;
-            is_behind.then(|| self.chunk_of(key)).flatten().unwrap_or((0, first))
+            let is_before = |Chunk(items): &Chunk<T>| items[0].key() <= key;
+            let reaches = |Chunk(items): &Chunk<T>| key <= items[items.len() - 1].key();
+            let found = is_behind.then(|| self.chunks.last_before_again(is_before, reaches));
+            found.flatten().map_or((0, first), |(begin, chunk)| (begin, &chunk.0))
         };
         let index = match items[items.len() - 1].key() < key {
             true => items.len(),
@@ -99,19 +92,6 @@ impl<T: Keyed> Sorted<T> {
         };
         let item = items.get(index).filter(|item| item.key() == key);
         Some(Spot { begin, index, is_full: items.len() >= T::CHUNK, item })
-    }
-
-    /// The last chunk that does not begin behind `key`, with the rank of its first item.
-    fn chunk_of(&self, key: &T::Key) -> Option<(usize, &Vec<T>)> {
-        let finger = self.finger.load(Relaxed);
-        if let Some((Chunk(items), inner)) = self.chunks.locate(finger)
-            && (items[0].key()..=items[items.len() - 1].key()).contains(&key)
-        {
-            return Some((finger - inner, items));
-        }
-        let (begin, Chunk(items)) = self.chunks.last_before(|chunk| chunk.0[0].key() <= key)?;
-        self.finger.store(begin, Relaxed);
-        Some((begin, items))
     }
 
     /// The rank of the item with this key, if there is one.
