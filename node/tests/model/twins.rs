@@ -285,11 +285,11 @@ fn comparable(command: &Words, reply: &[u8]) -> String {
     let together = match &command[0][..] {
         // Which members leave this set is random.
         b"SPOP" if command[1] == b"pool" => return strings(reply).len().to_string(),
-        b"KEYS" | b"SCAN" | b"SMEMBERS" | b"SUNION" | b"SINTER" | b"SDIFF" | b"SSCAN" | b"SRANDMEMBER"
-        | b"SPOP" | b"HKEYS" | b"HVALS" => 1,
+        b"KEYS" | b"SCAN" | b"ZRANDMEMBER" | b"SMEMBERS" | b"SUNION" | b"SINTER" | b"SDIFF" | b"SSCAN"
+        | b"SRANDMEMBER" | b"SPOP" | b"HKEYS" | b"HVALS" => 1,
         b"HSCAN" if command.contains(&b"NOVALUES".to_vec()) => 1,
         b"ZSCAN" if command.contains(&b"NOSCORES".to_vec()) => 1,
-        b"HGETALL" | b"HSCAN" | b"HRANDFIELD" | b"ZRANDMEMBER" | b"ZSCAN" => 2,
+        b"HGETALL" | b"HSCAN" | b"HRANDFIELD" | b"ZSCAN" => 2,
         b"HEXPIREAT" | b"HGETEX" | b"HSETEX" if is_about_fields_clause(reply) => {
             return "a malformed FIELDS clause".into();
         }
