@@ -19,7 +19,8 @@ use crate::config::KeyspaceEvents;
 use crate::effects::Effects;
 use crate::parts::{Running, Settings};
 
-/// The length from which a much shorter string does not overwrite one in place. The old one is freed outside of the engine's lock.
+/// A string of this length or more is overwritten in place only by one of over half its length. Otherwise it is replaced,
+/// and freed outside of the engine's lock.
 const OVERWRITTEN_BYTES: usize = 1024 * 1024;
 
 /// How a key lookup affects the object's access field (LRU or LFU) and the hit statistics.

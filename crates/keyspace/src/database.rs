@@ -488,7 +488,7 @@ impl Database {
         }
     }
 
-    /// The bytes that the tables use besides their objects. That of slots leaves out the bit for each bucket that marks expiries.
+    /// The bytes that the tables use besides their objects. In a cluster, the bits that mark buckets with expiries are not counted.
     pub fn memory_overhead(&self) -> usize {
         match &self.tables {
             Tables::One(table) => table.memory_overhead(),

@@ -119,7 +119,7 @@ pub(super) struct Session {
     pub unconfirmed_bytes: usize,
     /// The time from which the link's node has to be asked for a session.
     pub check_ms: Option<u64>,
-    /// The time from the next refusal of a session to the question after it.
+    /// The wait before the node is asked again, if it next says that it keeps no session.
     check_pause_ms: u64,
     /// The number that stands for the link's address.
     address: u64,

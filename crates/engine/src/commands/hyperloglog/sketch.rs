@@ -193,7 +193,9 @@ fn pack(registers: &[u8; REGISTERS], packed: &mut [u8]) {
 /// Raises each register to its value in the dense encoding, where that is higher.
 #[inline(always)]
 fn merge_packed<S: Simd>(simd: S, packed: &[u8], registers: &mut [u8; REGISTERS]) {
-    // Of 24 bytes, one half of a vector gets the first 16 and the other the last 16. Then each word takes its three.
+    // Each step unpacks 32 registers from 24 bytes. A shuffle cannot cross the middle of a vector, so the lower half is
+    // loaded from byte 0 and the upper half from byte 8. The shuffle gives each word the three bytes of four registers,
+    // and the shifts then move each register into a byte of its own.
     let low = u8x16::from_slice(simd, &[0, 1, 2, 2, 3, 4, 5, 5, 6, 7, 8, 8, 9, 10, 11, 11]);
     let places = low.combine(low + 4);
     for (registers, bytes) in registers.as_chunks_mut::<32>().0.iter_mut().zip(packed.as_chunks::<24>().0) {
