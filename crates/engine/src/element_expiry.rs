@@ -7,11 +7,10 @@ use redoubt_keyspace::Keyspace;
 use redoubt_keyspace::object::{Kind, Object, Value};
 use redoubt_values::schedule::Schedule;
 use redoubt_values::{Expiring, Hash, HashLimits, Set, SetLimits};
+use smallvec::SmallVec;
 
 use super::Engine;
 use super::typed::{as_hash, as_hash_mut, as_set, as_set_mut};
-use smallvec::SmallVec;
-
 use crate::config::KeyspaceEvents;
 use crate::error::CommandError;
 use crate::parts::{Running, Settings};

@@ -297,7 +297,23 @@ pub const LOOK_AHEAD: usize = 16;
 /// The state that each of the jointly prefetched lookups keeps between two steps.
 pub type Ahead<T> = smallvec::SmallVec<T, LOOK_AHEAD>;
 
-/// Calls `each` for all names of elements in `value`, and counts those for which it is true. The elements are prefetched a few at a time.
+/// Calls `each` for all names of elements in `value`. The elements are prefetched a few at a time.
+#[inline(always)]
+pub fn for_each_ahead<'n, T>(
+    value: &mut T,
+    names: &[&'n [u8]],
+    prefetch: impl Fn(&T, &[&[u8]]),
+    mut each: impl FnMut(&mut T, &'n [u8]),
+) {
+    for names in names.chunks(LOOK_AHEAD) {
+        if names.len() > 1 {
+            prefetch(value, names);
+        }
+        names.iter().for_each(|name| each(value, name));
+    }
+}
+
+/// Like [`for_each_ahead`], and counts the names for which `each` is true.
 #[inline(always)]
 pub fn count_ahead<T>(
     value: &mut T,
@@ -306,13 +322,21 @@ pub fn count_ahead<T>(
     mut each: impl FnMut(&mut T, &[u8]) -> bool,
 ) -> usize {
     let mut count = 0;
-    for names in names.chunks(LOOK_AHEAD) {
-        if names.len() > 1 {
-            prefetch(value, names);
-        }
-        count += names.iter().filter(|name| each(value, name)).count();
-    }
+    for_each_ahead(value, names, prefetch, |value, name| count += usize::from(each(value, name)));
     count
+}
+
+/// Like [`for_each_ahead`], for reading a value that may be missing.
+#[inline(always)]
+pub fn read_ahead<T>(
+    mut value: Option<&T>,
+    names: &[&[u8]],
+    prefetch: impl Fn(&T, &[&[u8]]),
+    mut each: impl FnMut(&[u8]),
+) {
+    let prefetch =
+        |value: &Option<&T>, names: &[&[u8]]| value.iter().for_each(|value| prefetch(value, names));
+    for_each_ahead(&mut value, names, prefetch, |_, name| each(name));
 }
 
 /// Prefetches all cache lines of `value`, up to a page of them.

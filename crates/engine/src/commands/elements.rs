@@ -2,7 +2,7 @@
 //! mind the times, and the work of HEXPIRE, HTTL and HPERSIST and of their namesakes for sets.
 
 use redoubt_keyspace::object::{Kind, Object};
-use redoubt_values::memory::LOOK_AHEAD;
+use redoubt_values::memory::{for_each_ahead, read_ahead};
 use redoubt_wire::resp::reply::Reply;
 
 use super::Cx;
@@ -81,12 +81,14 @@ pub(super) fn read_named<T: Collection>(
     let (key, names, now_ms) = (args[1], &args[2..], cx.element_clock_ms());
     let value = cx.read(key).map(T::of).transpose()?;
     let has_expired = value.is_some_and(|value| value.has_expired(now_ms));
-    for names in names.chunks(LOOK_AHEAD) {
-        value.filter(|_| names.len() > 1).inspect(|value| value.prefetch(names));
-        for name in names {
+    read_ahead(
+        value,
+        names,
+        |value, names| value.prefetch(names),
+        |name| {
             tell(value.filter(|value| !(has_expired && value.is_expired(name, now_ms))), name);
-        }
-    }
+        },
+    );
     if has_expired && cx.may_expire() {
         cx.expire_elements::<T>(key, names);
     }
@@ -223,10 +225,7 @@ pub(super) fn set_expiry<T: Collection>(
     let (conditions, deletes) = (Conditions::parse(condition)?, is_past(cx, at_ms));
     let mut changed = Vec::new();
     let is_empty = change(cx, key, |value: &mut T, limits| {
-        for (at, &name) in names.iter().enumerate() {
-            if names.len() > 1 && at.is_multiple_of(LOOK_AHEAD) {
-                value.prefetch_with_times(&names[at..names.len().min(at + LOOK_AHEAD)]);
-            }
+        for_each_ahead(value, names, T::prefetch_with_times, |value, name| {
             if !value.contains(name) {
                 tell(NO_ELEMENT);
             } else if !condition.is_empty() && !conditions.allow(value.expiry_ms(name), at_ms) {
@@ -240,7 +239,7 @@ pub(super) fn set_expiry<T: Collection>(
                 changed.push(name);
                 tell(CHANGED);
             }
-        }
+        });
         Ok(value.is_empty())
     })?;
     if changed.is_empty() {
@@ -271,14 +270,14 @@ pub(super) fn clear_expiry<T: Collection>(
 ) -> Handled {
     let mut changed = Vec::new();
     change(cx, key, |value: &mut T, _| {
-        for &name in names {
+        for_each_ahead(value, names, T::prefetch_with_times, |value, name| {
             if value.persist(name) {
                 changed.push(name);
                 tell(CHANGED);
             } else {
                 tell(if value.contains(name) { NO_EXPIRY } else { NO_ELEMENT });
             }
-        }
+        });
         Ok(())
     })?;
     if !changed.is_empty() {
@@ -311,18 +310,17 @@ pub(super) fn time_left<T: Collection>(
     let base_ms = if unit.is_relative() { now_ms } else { 0 };
     let unit_ms = if matches!(unit, Expire::Ex | Expire::ExAt) { 1000 } else { 1 };
     reply.array(names.len());
-    for (at, name) in names.iter().enumerate() {
-        if let Some(times) = value.and_then(T::times)
-            && names.len() > 1
-            && at.is_multiple_of(LOOK_AHEAD)
-        {
-            times.prefetch(&names[at..names.len().min(at + LOOK_AHEAD)]);
-        }
-        reply.integer(match value.and_then(|value| value.expiry_ms(name)) {
-            None if value.is_some_and(|value| value.contains(name)) => NO_EXPIRY,
-            Some(at_ms) if at_ms >= now_ms => (at_ms - base_ms + unit_ms - 1) / unit_ms,
-            _ => NO_ELEMENT,
-        });
-    }
+    read_ahead(
+        value.and_then(T::times),
+        names,
+        |times, names| times.prefetch(names),
+        |name| {
+            reply.integer(match value.and_then(|value| value.expiry_ms(name)) {
+                None if value.is_some_and(|value| value.contains(name)) => NO_EXPIRY,
+                Some(at_ms) if at_ms >= now_ms => (at_ms - base_ms + unit_ms - 1) / unit_ms,
+                _ => NO_ELEMENT,
+            });
+        },
+    );
     Ok(())
 }

@@ -10,8 +10,7 @@ mod tests;
 
 pub use pop::{End, Popped};
 use redoubt_keyspace::object::{Object, Value};
-use redoubt_values::memory::LOOK_AHEAD;
-use redoubt_values::memory::count_ahead;
+use redoubt_values::memory::{count_ahead, read_ahead};
 use redoubt_values::{Entry, SortedSet, SortedSetLimits};
 use redoubt_wire::resp::double::DoubleText;
 use redoubt_wire::resp::reply::Reply;
@@ -289,10 +288,9 @@ fn zscore(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
 fn zmscore(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handled {
     let set = cx.read(args[1]).map(as_sorted_set).transpose()?;
     reply.array(args.len() - 2);
-    for members in args[2..].chunks(LOOK_AHEAD) {
-        set.inspect(|set| set.prefetch_members(members));
-        members.iter().for_each(|member| reply_score(set.and_then(|set| set.score(member)), reply));
-    }
+    read_ahead(set, &args[2..], SortedSet::prefetch_members, |member| {
+        reply_score(set.and_then(|set| set.score(member)), reply);
+    });
     Ok(())
 }
 
