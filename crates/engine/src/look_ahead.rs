@@ -9,6 +9,7 @@ use redoubt_values::memory::{Ahead, LOOK_AHEAD};
 use redoubt_wire::acl::Categories;
 use redoubt_wire::resp::pipeline::Pipeline;
 use redoubt_wire::resp::request::Limits;
+use redoubt_wire::resume;
 
 use super::Engine;
 use super::commands::args::float;
@@ -39,9 +40,8 @@ impl Batch<'_> {
         self.engine.dataset.keyspace.forget_ahead();
         let session = self.session.as_ref().expect("a batch holds its session until it is dropped");
         // A proxy's batch may begin with a frame, which is no command.
-        let is_unknown = |name| called(session, name).is_none();
         let begins_with_frame = session.binding.is_some()
-            && pipeline.requests(pending).next().and_then(|request| request.arg(0)).is_some_and(is_unknown);
+            && pipeline.requests(pending).next().and_then(|request| request.arg(0)) == Some(resume::NAME);
         let frames = usize::from(begins_with_frame);
         let requests = || pipeline.requests(pending).skip(frames);
         let Some(first) = requests().next().filter(|_| pipeline.len() > frames + 1) else { return };

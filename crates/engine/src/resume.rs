@@ -142,9 +142,6 @@ impl Engine {
     }
 
     fn has_written(&self, command: &Command, mark: &Mark, reply: Option<&[u8]>) -> bool {
-        if command.is_plain_read {
-            return false;
-        }
         // A read or a queued command adds only expiries and evictions to the stream, which are no work of its own.
         let may_change = command.has(Flags::WRITE) || command.runs_script() || command.spec.name == "exec";
         // A refused command may have evicted keys before. A script may have written, whatever its error says.

@@ -17,7 +17,8 @@ use crate::resp::number::parse_integer;
 use crate::resp::reply::Reply;
 use crate::resp::value::{Value, encode_command};
 
-const NAME: &[u8] = b"REDOUBT.SESSION";
+/// The first word of each frame.
+pub const NAME: &[u8] = b"REDOUBT.SESSION";
 
 /// A proxy's message about its session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
