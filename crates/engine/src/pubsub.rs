@@ -20,9 +20,13 @@ use super::session::ClientId;
 /// The estimated memory of a subscription in the session and in the channel table, besides the name, in bytes.
 const SUBSCRIPTION_OVERHEAD: usize = 160;
 
-/// The channels, or the patterns, that one client listens to.
+/// The channels, or the patterns, that one client listens to. Most clients have none, which takes one word of a session.
 #[derive(Debug, Default)]
-pub struct Subscriptions {
+pub struct Subscriptions(Option<Box<Subscribed>>);
+
+/// At least one subscription.
+#[derive(Debug, Default)]
+struct Subscribed {
     names: BTreeSet<Arc<[u8]>>,
     /// The user's name for each subscription that the client made before it logged in as another user.
     former_users: BTreeMap<Arc<[u8]>, Arc<[u8]>>,
@@ -30,43 +34,56 @@ pub struct Subscriptions {
 }
 
 impl Subscriptions {
+    /// Whether there is no subscription.
+    #[inline]
+    pub fn is_empty(&self) -> bool {
+        self.0.is_none()
+    }
+
     /// Adds a name; returns whether it is new.
     pub fn insert(&mut self, name: Arc<[u8]>) -> bool {
-        let bytes = SUBSCRIPTION_OVERHEAD + name.len();
-        let is_new = self.names.insert(name);
-        self.memory += bytes * usize::from(is_new);
+        let (all, bytes) = (self.0.get_or_insert_default(), SUBSCRIPTION_OVERHEAD + name.len());
+        let is_new = all.names.insert(name);
+        all.memory += bytes * usize::from(is_new);
         is_new
     }
 
     /// Removes a name; returns whether it was there.
     pub fn remove(&mut self, name: &[u8]) -> bool {
-        let was_there = self.names.remove(name);
-        self.former_users.remove(name);
-        self.memory -= (SUBSCRIPTION_OVERHEAD + name.len()) * usize::from(was_there);
+        let Some(all) = &mut self.0 else { return false };
+        let was_there = all.names.remove(name);
+        all.former_users.remove(name);
+        all.memory -= (SUBSCRIPTION_OVERHEAD + name.len()) * usize::from(was_there);
+        self.0.take_if(|all| all.names.is_empty());
         was_there
     }
 
     /// Notes that the client stops being `user`, whose subscriptions stay under that user's rules.
     pub fn leave_to(&mut self, user: &Arc<[u8]>) {
-        for name in &self.names {
-            self.former_users.entry(name.clone()).or_insert_with(|| user.clone());
+        let Some(all) = &mut self.0 else { return };
+        for name in &all.names {
+            all.former_users.entry(name.clone()).or_insert_with(|| user.clone());
         }
     }
 
     /// Each subscription, and the name of the user who made it, given the client's `present` one.
     pub fn with_users<'s>(&'s self, present: &'s [u8]) -> impl Iterator<Item = (&'s [u8], &'s [u8])> {
-        self.names.iter().map(move |name| (&**name, self.former_users.get(name).map_or(present, |user| user)))
+        self.0.iter().flat_map(move |all| {
+            all.names
+                .iter()
+                .map(move |name| (&**name, all.former_users.get(name).map_or(present, |user| user)))
+        })
     }
 
     /// The names of the client's former users that still have a subscription, once for each.
     pub fn former_users(&self) -> impl Iterator<Item = &[u8]> {
-        self.former_users.values().map(|user| &**user)
+        self.0.iter().flat_map(|all| all.former_users.values()).map(|user| &**user)
     }
 
     /// The bytes that the subscriptions take.
     #[inline]
     pub fn memory(&self) -> usize {
-        self.memory
+        self.0.as_ref().map_or(0, |all| all.memory)
     }
 }
 
@@ -75,7 +92,8 @@ impl Deref for Subscriptions {
 
     #[inline]
     fn deref(&self) -> &Self::Target {
-        &self.names
+        static NONE: BTreeSet<Arc<[u8]>> = BTreeSet::new();
+        self.0.as_ref().map_or(&NONE, |all| &all.names)
     }
 }
 
@@ -84,7 +102,7 @@ impl IntoIterator for Subscriptions {
     type IntoIter = btree_set::IntoIter<Arc<[u8]>>;
 
     fn into_iter(self) -> Self::IntoIter {
-        self.names.into_iter()
+        self.0.map(|all| all.names).unwrap_or_default().into_iter()
     }
 }
 
