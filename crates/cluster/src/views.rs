@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 
 use redoubt_wire::resp::reply::Reply;
+use redoubt_wire::slots::SLOT_COUNT;
 
 use super::id::NodeId;
 use super::members::{Health, Key, Node};
@@ -126,11 +127,7 @@ impl Cluster {
 
     /// CLUSTER SLOTS: each range of slots with its master, and the replicas that work.
     pub fn reply_slots(&self, audience: Audience, reply: &mut Reply) {
-        let owners = self.members.iter().filter(|(_, node)| node.slot_count > 0);
-        let mut ranges: Vec<(u16, u16, Key)> = owners
-            .flat_map(|(key, node)| node.slots.ranges().into_iter().map(move |(a, b)| (a, b, key)))
-            .collect();
-        ranges.sort_unstable();
+        let ranges = self.owned_ranges();
         reply.array(ranges.len());
         for (first, last, owner) in ranges {
             let replicas = self.working_replicas(owner);
@@ -142,6 +139,18 @@ impl Cluster {
                 self.reply_node(replica, audience, reply);
             }
         }
+    }
+
+    /// Each range of slots that has one owner, in order: its first and its last slot, and the owner.
+    fn owned_ranges(&self) -> Vec<(u16, u16, Key)> {
+        let (mut ranges, mut first) = (Vec::with_capacity(self.members.len()), 0);
+        while first < SLOT_COUNT {
+            let owner = self.table.owner(first);
+            let end = owner.map_or(0, |owner| self.members[owner].slots.end_of_range(first)).max(first + 1);
+            ranges.extend(owner.map(|owner| (first, end - 1, owner)));
+            first = end;
+        }
+        ranges
     }
 
     /// The replicas that CLUSTER SLOTS lists for a master.

@@ -127,11 +127,15 @@ impl SlotSet {
         let mut ranges = Vec::new();
         let mut from = 0;
         while let Some(first) = self.next(from, false) {
-            let end = self.next(first, true).unwrap_or(SLOT_COUNT);
-            ranges.push((first, end - 1));
-            from = end;
+            from = self.end_of_range(first);
+            ranges.push((first, from - 1));
         }
         ranges
+    }
+
+    /// The first slot from `first` on that is not in the set, or [`SLOT_COUNT`].
+    pub fn end_of_range(&self, first: u16) -> u16 {
+        self.next(first, true).unwrap_or(SLOT_COUNT)
     }
 
     /// The first slot from `from` on that is in the set, or that is not if `absent`.
