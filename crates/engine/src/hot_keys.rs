@@ -98,6 +98,8 @@ pub struct HotKeys {
     pub in_slots: Cost,
     /// The part of that which was sampled.
     pub sampled: Cost,
+    /// The time that the tallies themselves have taken, in ns.
+    pub own_ns: u64,
 }
 
 impl HotKeys {
@@ -126,11 +128,13 @@ impl Engine {
             return;
         }
         run.sampled.add(cost);
+        let start = (self.driver.ticks)();
         for (tally, weight) in [(&mut run.by_time, cost.ns), (&mut run.by_traffic, cost.bytes)] {
             if let Some(tally) = tally {
                 keys.iter().for_each(|key| tally.add(args[key.position], weight / keys.len() as u64));
             }
         }
+        run.own_ns += (self.driver.ticks)().saturating_sub(start);
     }
 }
 

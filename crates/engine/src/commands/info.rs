@@ -42,6 +42,7 @@ const SECTIONS: &[(&str, &str, bool, Section)] = &[
         standby(cx, out);
     }),
     ("cpu", "CPU", true, cpu),
+    ("hotkeys", "Hotkeys", true, hot_keys),
     ("modules", "Modules", true, |_, _| {}),
     ("commandstats", "Commandstats", false, command_stats),
     ("errorstats", "Errorstats", true, error_stats),
@@ -96,6 +97,13 @@ fn sections(cx: &Cx<'_>, names: &[&[u8]]) -> String {
         }
     }
     out.text
+}
+
+fn hot_keys(cx: &Cx<'_>, out: &mut Lines) {
+    if let Some(run) = cx.hot_keys() {
+        out.field("hotkeys-tracking-active", &u8::from(run.is_active(cx.now_ms())));
+        out.field("hotkeys-cmd-cpu-time", &(run.own_ns / 1_000_000));
+    }
 }
 
 fn server(cx: &Cx<'_>, out: &mut Lines) {

@@ -39,7 +39,12 @@ impl Cx<'_> {
     }
 
     /// The latest run of HOTKEYS START.
-    pub(crate) fn hot_keys(&mut self) -> &mut Option<Box<crate::hot_keys::HotKeys>> {
+    pub(crate) fn hot_keys(&self) -> Option<&crate::hot_keys::HotKeys> {
+        self.engine.figures.hot_keys.as_deref()
+    }
+
+    /// The place of the latest run of HOTKEYS START.
+    pub(crate) fn hot_keys_mut(&mut self) -> &mut Option<Box<crate::hot_keys::HotKeys>> {
         &mut self.engine.figures.hot_keys
     }
 

@@ -30,9 +30,8 @@ fn positive(arg: &[u8], most: i64, error: &str) -> Result<usize, CommandError> {
     args::int_within(arg, 1..=most).map(|number| number as usize).map_err(|_| refusal(error))
 }
 
-fn is_active(cx: &mut Cx<'_>) -> bool {
-    let now_ms = cx.now_ms();
-    cx.hot_keys().as_ref().is_some_and(|run| run.is_active(now_ms))
+fn is_active(cx: &Cx<'_>) -> bool {
+    cx.hot_keys().is_some_and(|run| run.is_active(cx.now_ms()))
 }
 
 /// `HOTKEYS START METRICS count [CPU] [NET] [COUNT k] [DURATION seconds] [SAMPLE ratio] [SLOTS count slot …]`.
@@ -60,7 +59,7 @@ pub(super) fn start(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> Handl
             return Err(SYNTAX);
         }
     }
-    *cx.hot_keys() = Some(Box::new(run));
+    *cx.hot_keys_mut() = Some(Box::new(run));
     reply.ok();
     Ok(())
 }
@@ -117,7 +116,7 @@ fn choose_slots<'w>(
 /// HOTKEYS STOP.
 pub(super) fn stop(cx: &mut Cx<'_>, _: &[&[u8]], reply: &mut Reply) -> Handled {
     let now_ms = cx.now_ms();
-    match cx.hot_keys() {
+    match cx.hot_keys_mut() {
         Some(run) if run.is_active(now_ms) => {
             run.ends_ms = now_ms;
             reply.ok();
@@ -132,7 +131,7 @@ pub(super) fn reset(cx: &mut Cx<'_>, _: &[&[u8]], reply: &mut Reply) -> Handled 
     if is_active(cx) {
         return Err(refusal("hotkey tracking session in progress, stop tracking first"));
     }
-    *cx.hot_keys() = None;
+    *cx.hot_keys_mut() = None;
     reply.ok();
     Ok(())
 }
@@ -202,6 +201,7 @@ mod tests {
         assert_eq!([h.run("HOTKEYS GET"), h.run("HOTKEYS STOP")], ["$-1\r\n"; 2]);
         assert_eq!(h.run("HOTKEYS START METRICS 1 NET COUNT 2 DURATION 5"), "+OK\r\n");
         assert!(h.run("HOTKEYS RESET").contains("stop tracking first"));
+        assert!(h.run("INFO hotkeys").contains("hotkeys-tracking-active:1\r\nhotkeys-cmd-cpu-time:"));
         // The request and the reply have 20 and 5 bytes, 35 and 19, and 57 and 5.
         for line in ["GET a", "GET a", "MGET a b c", "EVAL redis.call('GET','a') 1 b", "PING"] {
             h.run(&line.replace("redis.call('GET','a')", "\"redis.call('GET','a')\""));
