@@ -152,7 +152,7 @@ fn array<const N: usize>(bytes: &[u8], at: usize) -> [u8; N] {
 }
 
 /// Offset of what follows the entry at `at`.
-#[inline]
+#[inline(always)]
 pub(super) fn step_forward(bytes: &[u8], at: usize) -> usize {
     if bytes[at] < STR_6 {
         return at + 2;
