@@ -122,7 +122,10 @@ impl SortedSet {
             Repr::Packed(pack) => {
                 members.iter().for_each(|(member, score)| packed::push(pack, member.as_ref(), *score))
             }
-            Repr::Tree(tree) => members.chunks(Self::RUN).for_each(|run| _ = tree.insert_new(run)),
+            Repr::Tree(tree) => {
+                let are_new = members.chunks(Self::RUN).all(|run| tree.insert_new(run));
+                debug_assert!(are_new, "a member occurs twice");
+            }
         }
         set
     }

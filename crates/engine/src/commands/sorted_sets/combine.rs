@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::collections::HashMap;
 
 use redoubt_keyspace::object::{Object, ValueRef};
+use redoubt_values::memory::{Ahead, LOOK_AHEAD};
 use redoubt_values::sorted_set::order;
 use redoubt_values::{Entry, Expiring, Set, SortedSet};
 use redoubt_wire::resp::reply::Reply;
@@ -14,6 +15,9 @@ use super::super::difference::{Operand, Subtrahend};
 use super::{float, reply_members};
 use crate::error::{CommandError, Handled, SYNTAX, WRONG_TYPE};
 use crate::room::Budget;
+
+/// The size up to which a set stays in the processor's caches, so that prefetching only costs time.
+const CACHED_MEMBERS: usize = 1 << 16;
 
 /// The operation that combines several sets.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -111,6 +115,29 @@ impl<'a> Members<'a> {
         };
         let set = set.into_iter().flat_map(|set| set.iter().map(|member| (member, 1.0)));
         set.chain(sorted.into_iter().flat_map(SortedSet::iter))
+    }
+
+    /// Like [`Self::iter`], for members that are then looked up in `other`. They are prefetched there, a few at a time.
+    fn iter_ahead(self, other: Option<Members<'a>>) -> impl Iterator<Item = (Entry<'a>, f64)> {
+        let mut scouting =
+            other.filter(|other| other.len() > CACHED_MEMBERS).map(|other| (other, self.iter()));
+        self.iter().enumerate().map(move |(at, member)| {
+            if at.is_multiple_of(LOOK_AHEAD)
+                && let Some((other, scout)) = &mut scouting
+            {
+                let next = Ahead::from_iter(scout.take(LOOK_AHEAD).map(|(member, _)| member.to_bytes()));
+                other.prefetch(&Ahead::from_iter(next.iter().map(|member| &**member)));
+            }
+            member
+        })
+    }
+
+    fn prefetch(self, members: &[&[u8]]) {
+        match self {
+            Members::Missing => {}
+            Members::Set(set) => set.prefetch(members),
+            Members::Sorted(set) => set.prefetch_members(members),
+        }
     }
 }
 
@@ -247,16 +274,17 @@ fn combine<'a>(
             };
             first
                 .members
-                .iter()
+                .iter_ahead(sources.get(1).map(|source| source.members))
                 .filter_map(in_all)
                 .map(|it| budget.spend(MEMBER_BYTES).map(|()| it))
                 .collect::<Result<_, _>>()?
         }
         Operation::Difference => {
             let others = sources[1..].iter().map(|source| source.members);
+            let members = first.members.iter_ahead(others.clone().max_by_key(|other| other.len()));
             let (others, mut rest) =
                 (Subtrahend::new(first.members, usize::MAX, others, &mut budget)?, Vec::new());
-            for (member, score) in first.members.iter().filter(|(member, _)| !others.has(*member)) {
+            for (member, score) in members.filter(|(member, _)| !others.has(*member)) {
                 budget.spend(MEMBER_BYTES)?;
                 rest.push((member.to_bytes(), score));
             }
@@ -338,7 +366,7 @@ pub(super) fn zintercard(cx: &mut Cx<'_>, args: &[&[u8]], reply: &mut Reply) -> 
         member.with_bytes(|bytes| members[1..].iter().all(|members| members.score(bytes).is_some()))
     };
     let limit = if limit == 0 { usize::MAX } else { limit };
-    reply.integer(members[0].iter().filter(in_all).take(limit).count() as i64);
+    reply.integer(members[0].iter_ahead(members.get(1).copied()).filter(in_all).take(limit).count() as i64);
     Ok(())
 }
 
@@ -357,5 +385,21 @@ mod tests {
         );
         assert_eq!(h.effects_of("ZINTERSTORE a 2 a b AGGREGATE COUNT"), "MULTI; DEL a; ZADD a 2 y 2 z; EXEC");
         assert_eq!(h.effects_of("ZINTERSTORE a 2 a none AGGREGATE COUNT"), "DEL a");
+    }
+
+    #[test]
+    fn members_are_found_in_sets_that_are_large_enough_for_prefetching() {
+        let mut h = Harness::new();
+        let members = Vec::from_iter((0..=super::CACHED_MEMBERS).map(|number| format!("m{number}")));
+        for members in members.chunks(1000) {
+            h.run(&format!("SADD set {}", members.join(" ")));
+        }
+        h.run("ZUNIONSTORE sorted 1 set");
+        h.run(&format!("ZADD few 1 7 1 {} 1 other", members[..40].join(" 1 ")));
+        for large in ["set", "sorted"] {
+            assert_eq!(h.run(&format!("ZINTERCARD 2 {large} few")), ":40\r\n");
+            assert_eq!(h.run(&format!("ZINTERSTORE out 2 few {large}")), ":40\r\n");
+            assert_eq!(h.run(&format!("ZDIFF 2 few {large}")), "*2\r\n$1\r\n7\r\n$5\r\nother\r\n");
+        }
     }
 }

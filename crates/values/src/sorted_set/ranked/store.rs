@@ -218,8 +218,7 @@ impl Store {
 
     /// Removes a range of members of a leaf, which may be left empty.
     pub(super) fn remove_range(&mut self, id: u32, range: Range<usize>) {
-        for at in range.clone() {
-            let hash = self.hash(self.leaf(id).member(at));
+        for hash in self.prefetched_hashes(id, range.clone()) {
             self.index.remove(hash, id);
         }
         self.len -= range.len();
@@ -257,12 +256,17 @@ impl Store {
 
     /// Updates the index for members that have moved into a leaf from another.
     fn relocate(&mut self, id: u32, range: Range<usize>, from: u32) {
-        let leaf = self.leaf(id);
-        let hashes: Vec<u32> = range.map(|at| self.hash(leaf.member(at))).collect();
-        self.index.prefetch(&hashes);
-        for hash in hashes {
+        for hash in self.prefetched_hashes(id, range) {
             self.index.relocate(hash, from, id);
         }
+    }
+
+    /// The hashes of a range of a leaf's members, whose index entries are prefetched.
+    fn prefetched_hashes(&self, id: u32, range: Range<usize>) -> Ahead<u32> {
+        let leaf = self.leaf(id);
+        let hashes: Ahead<u32> = range.map(|at| self.hash(leaf.member(at))).collect();
+        self.index.prefetch(&hashes);
+        hashes
     }
 
     /// Calls `visit` with members and scores; see [`Index::scan`].
