@@ -19,7 +19,7 @@ pub enum Effect {
 pub(super) enum Kind {
     /// A command whose reply a session keeps.
     Plain,
-    /// A command about the node. A session keeps no such reply, so no write may follow it in flight.
+    /// A command about the node, or DUMP, which may answer late. A session keeps no such reply, so no write may follow it in flight.
     Unkept,
     /// EVAL or EVAL_RO, whose script `scripts.rs` keeps.
     Eval,
@@ -100,7 +100,7 @@ pub(super) fn classify(args: &[&[u8]]) -> (Kind, Effect) {
     let last = args.len().saturating_sub(1) as u32;
     match Name::of(args, 0).bytes() {
         b"get" | b"mget" | b"getrange" | b"substr" | b"strlen" | b"lcs" | b"digest" | b"getbit" | b"bitcount" | b"bitpos"
-        | b"bitfield_ro" | b"exists" | b"type" | b"ttl" | b"pttl" | b"expiretime" | b"pexpiretime" | b"touch" | b"dump"
+        | b"bitfield_ro" | b"exists" | b"type" | b"ttl" | b"pttl" | b"expiretime" | b"pexpiretime" | b"touch"
         | b"keys" | b"randomkey" | b"dbsize" | b"sort_ro" | b"object" | b"hget" | b"hmget" | b"hgetall" | b"hkeys" | b"hvals"
         | b"hlen" | b"hexists" | b"hstrlen" | b"hrandfield" | b"httl" | b"hpttl" | b"hexpiretime" | b"hpexpiretime" | b"llen"
         | b"lindex" | b"lrange" | b"lpos" | b"scard" | b"smembers" | b"sismember" | b"smismember" | b"srandmember" | b"sinter"
@@ -135,7 +135,7 @@ pub(super) fn classify(args: &[&[u8]]) -> (Kind, Effect) {
         }
         b"quit" => (Kind::Quit, Effect::None),
         b"monitor" | b"sync" | b"psync" | b"replconf" | b"redoubt.session" => (Kind::Opaque, Effect::Foreign),
-        b"info" | b"time" | b"role" | b"lastsave" | b"command" | b"pubsub" | b"lolwut" | b"asking" => (Kind::Unkept, Effect::None),
+        b"info" | b"time" | b"role" | b"lastsave" | b"command" | b"pubsub" | b"lolwut" | b"asking" | b"dump" => (Kind::Unkept, Effect::None),
         b"shutdown" | b"migrate" | b"save" | b"bgsave" | b"bgrewriteaof" | b"replicaof" | b"slaveof" | b"failover" | b"debug"
         | b"pfdebug" | b"pfselftest" | b"history" => (Kind::Unkept, Effect::Foreign),
         name @ (b"client" | b"script" | b"function" | b"config" | b"acl" | b"cluster" | b"memory" | b"slowlog" | b"commandlog"
