@@ -13,7 +13,7 @@ use redoubt_harness::loadgen::{Generator, Request, Workload};
 use redoubt_harness::procfs::{cpu_time_ns, peak_resident_bytes};
 use redoubt_harness::statistics::median;
 use redoubt_harness::wait;
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 
 use super::loaded::Loaded;
 use super::table::{Table, figure};
@@ -36,7 +36,7 @@ pub struct Options {
 }
 
 /// One figure in one round.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize)]
 pub struct Sample {
     figure: String,
     with_archive: f64,

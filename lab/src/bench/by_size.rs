@@ -2,12 +2,12 @@
 
 use redoubt_harness::compare::System;
 use redoubt_harness::statistics::median;
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 
 use super::table::{Table, figure};
 
 /// One figure of one system in one round.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize)]
 pub struct Sample {
     system: String,
     version: String,

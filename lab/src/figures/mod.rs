@@ -26,8 +26,6 @@ const SYSTEMS: [&str; 3] = ["redoubt", "redis-8.8", "valkey-9.1"];
 const TITLES: [&str; 3] = ["Redoubt", "Redis 8.8", "Valkey 9.1"];
 /// The part that the chart shows. Only its steps run side by side, since the others measure finer times or speed.
 const SCENARIOS: &str = "scenarios";
-/// This scenario runs alone all the same, since its handshakes and its neighbours would starve each other.
-const STORM: &str = "scenarios/storm";
 
 /// The options of `figures`.
 #[derive(Debug)]
@@ -59,8 +57,7 @@ pub async fn run(options: &Options) -> Result<()> {
         |step: &Step| options.parts.is_empty() || options.parts.iter().any(|name| step.is_in(name));
     let waiting = Vec::from_iter(steps.iter().filter(|step| is_asked(step) && !store.has(step)).zip(1..));
     let (total, mut failures) = (waiting.len(), Vec::new());
-    let shares_machine = |step: &Step| step.is_in(SCENARIOS) && !step.is_in(STORM);
-    for group in waiting.chunk_by(|(one, _), (other, _)| shares_machine(one) && shares_machine(other)) {
+    for group in waiting.chunk_by(|(one, _), (other, _)| one.is_in(SCENARIOS) && other.is_in(SCENARIOS)) {
         let runs = stream::iter(group).map(|(step, number)| async move {
             let say = |line: &str| view.say(&format!("[{number}/{total}] {}: {line}", step.name));
             say("begins");

@@ -18,7 +18,7 @@ use redoubt_harness::compare::scenario::Scenario;
 use redoubt_harness::error::{LabError, Result};
 use redoubt_harness::procfs::peak_resident_bytes;
 use redoubt_harness::statistics::median;
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 use tokio::net::TcpListener;
 
 use super::loaded::Loaded;
@@ -43,7 +43,7 @@ pub struct Options {
 }
 
 /// The cost of `archive log` and of the restore that it prints, together.
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Debug, Default, Serialize)]
 pub struct Cost {
     objects: u64,
     secs: f64,
