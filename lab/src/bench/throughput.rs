@@ -1,7 +1,7 @@
 //! What the deployment of `redoubtctl init` serves, beside other systems that run with the same files.
 //!
-//! Redoubt waits for its in-sync set, and the others replicate asynchronously. Half of the requests are SET, and
-//! half are GET.
+//! Redoubt waits for its disk and its in-sync set. The others run as they usually do: they sync once a second, and replicate
+//! asynchronously. Half of the requests are SET, and half are GET.
 
 use std::time::Duration;
 
@@ -117,7 +117,13 @@ fn orders(options: &Options, variant: Variant) -> Vec<Order> {
         Variant::WithoutTls => scenario.init_options.push("--no-tls".into()),
         Variant::Distant => scenario.round_trip_ms = 1,
     }
-    let order = |system: &System| Order::here(scenario.clone(), system.clone(), scenario.modes[0]);
+    let order = |system: &System| {
+        let mut order = Order::here(scenario.clone(), system.clone(), scenario.modes[0]);
+        if !system.is_ours() {
+            order.scenario.node_config.push("appendfsync everysec".into());
+        }
+        order
+    };
     let mut orders = Vec::from_iter(options.systems.iter().map(order));
     if options.cost {
         let mut without = orders[0].clone();

@@ -87,10 +87,11 @@ const METHODS: &[(&str, &str)] = &[
     (
         "bench throughput",
         "Each system runs with the files of `redoubtctl init`: three nodes and three Sentinels, with TLS, passwords and \
-         append-only files. Only Redoubt waits for a replica. All keys are written once. Then the systems are loaded in \
-         turns, and each client alternates between SET and GET. All processes share the machine's cores. The ratio is the \
-         median of the rounds' ratios, against the best other system of that round. A turn ends when the replicas have \
-         caught up and no file is being rewritten; that wait is not counted.\n\n\
+         append-only files. Only Redoubt waits for a replica, and the peers have `appendfsync everysec`. All keys are \
+         written once. Then the systems are loaded in turns, and each client alternates between SET and GET. All \
+         processes share the machine's cores. The ratio is the median of the rounds' ratios, against the best other \
+         system of that round. A turn ends when the replicas have caught up and no file is being rewritten; that wait \
+         is not counted.\n\n\
          With --cost, \"without the set\" is `init --no-in-sync`. For \"1 ms between hosts\", a relay holds each packet \
          between two hosts for at least 0.5 ms, so a round trip takes 1 ms longer. The relay shares the cores too. Clients \
          are not delayed.",
