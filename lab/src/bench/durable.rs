@@ -8,7 +8,7 @@ use redoubt_harness::compare::round::Order;
 use redoubt_harness::compare::scenario::Scenario;
 use redoubt_harness::error::Result;
 use redoubt_harness::statistics::median;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use super::table::{Table, figure};
 use super::turns::{self, Load, Served, Turn};
@@ -38,14 +38,14 @@ pub struct Options {
 }
 
 /// The measurement of one system with one policy under one load in one round.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, Deserialize)]
 pub struct Sample {
     pub system: String,
     pub version: String,
     pub is_peer: bool,
     /// The system has `appendfsync always`, and not `everysec`. A peer's clients then also send WAIT.
     pub is_durable: bool,
-    pub load: &'static str,
+    pub load: String,
     pub round: usize,
     #[serde(flatten)]
     pub served: Served,
@@ -69,7 +69,7 @@ pub async fn run(options: &Options) -> Result<Vec<Sample>> {
     let turns = turns::take(&orders, &loads, waits, rounds, keep).await?;
     let sample = |Turn { round, deployment, load, served }| {
         let (system, is_durable): (&System, bool) = entrants[deployment];
-        let load = LOADS[loads.iter().position(|known| *known == load).unwrap_or_default()].0;
+        let load = LOADS[loads.iter().position(|known| *known == load).unwrap_or_default()].0.to_string();
         let (is_peer, System { name: system, version, .. }) = (!system.is_ours(), system.clone());
         Sample { system, version, is_peer, is_durable, load, round, served }
     };
@@ -92,7 +92,7 @@ fn ratio<'a>(own: impl Iterator<Item = &'a Sample>, all: &[Sample], is_durable: 
     median(own.filter_map(|sample| {
         let rivals = all.iter().filter(|other| {
             other.is_peer
-                && (other.is_durable, other.load, other.round) == (is_durable, sample.load, sample.round)
+                && (other.is_durable, &other.load, other.round) == (is_durable, &sample.load, sample.round)
         });
         Some(sample.served.per_second / rivals.map(|other| other.served.per_second).reduce(f64::max)?)
     }))
@@ -114,8 +114,10 @@ pub fn table(samples: &[Sample]) -> Table {
     entrants.dedup();
     let mut means = Vec::new();
     for (_, system, is_lazy) in entrants {
-        let of = |load| {
-            samples.iter().filter(move |it| (&it.system, !it.is_durable, it.load) == (system, is_lazy, load))
+        let of = |load: &'static str| {
+            samples
+                .iter()
+                .filter(move |it| (&it.system, !it.is_durable, it.load.as_str()) == (system, is_lazy, load))
         };
         let row = |load: &str, figures: [String; 4]| {
             let policy = if is_lazy { "everysec" } else { "always" };
@@ -152,6 +154,7 @@ mod tests {
             {
                 let served = Served { per_second, ..Served::default() };
                 let (is_peer, system, version) = (system != "redoubt", system.into(), String::new());
+                let load = load.to_string();
                 samples.push(Sample { system, version, is_peer, is_durable, load, round: 1, served });
             }
         }

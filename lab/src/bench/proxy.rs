@@ -19,7 +19,7 @@ use redoubt_harness::process::Process;
 use redoubt_harness::procfs::cpu_time_ns;
 use redoubt_harness::statistics::median;
 use redoubt_harness::{client, wait};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use super::loaded::Loaded;
 use super::table::{Table, figure};
@@ -57,14 +57,14 @@ enum Route {
 }
 
 /// The processor time for one request, in microseconds.
-#[derive(Clone, Copy, Debug, Default, Serialize)]
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 struct Cost {
     master: f64,
     proxy: f64,
 }
 
 /// One load in one round.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, Deserialize)]
 pub struct Sample {
     load: String,
     /// In the order of [`Route`].

@@ -8,7 +8,7 @@ use serde::Deserialize;
 use super::{SYSTEMS, TITLES, cells, faults, lacking, whole};
 use crate::bench::speed::everyday;
 use crate::bench::table::Table;
-use crate::bench::{memory, saves, speed, throughput, wide};
+use crate::bench::{durable, memory, saves, speed, throughput, wide};
 
 /// The rounds of one system in `bench vip`.
 #[derive(Deserialize)]
@@ -58,6 +58,20 @@ pub fn of_the_set(samples: &[throughput::Sample]) -> Result<String> {
 pub fn rates(samples: &[throughput::Sample], label: &str, systems: usize) -> Result<String> {
     let rates = throughput::rates(samples, label);
     complete(rates.get(..systems).ok_or_else(|| lacking("a server"))?)
+}
+
+/// The requests a second of all systems in `bench durable`. The words are Redoubt's `appendfsync`, that of the peers, and the
+/// load.
+pub fn durable_rates(samples: &[durable::Sample], words: &[&str]) -> Result<String> {
+    let [own, of_peers, load @ ..] = words else { return Err(lacking("a policy")) };
+    let load = load.join(" ");
+    cells(SYSTEMS.map(|system| {
+        let policy = if system == SYSTEMS[0] { *own } else { *of_peers };
+        let rounds = samples.iter().filter(|it| {
+            title(&it.system) == title(system) && it.is_durable == (policy == "always") && it.load == load
+        });
+        whole(median(rounds.map(|it| it.served.per_second)))
+    }))
 }
 
 pub fn speed(samples: &[speed::Sample], label: &str) -> Result<String> {

@@ -8,7 +8,8 @@ use redoubt_harness::error::{LabError, Result};
 use super::store::Store;
 use super::template::{self, Step};
 use super::{SCENARIOS, SYSTEMS, cells, chart, costs, faults};
-use crate::bench::clients;
+use crate::bench::clients::series::Series;
+use crate::bench::{clients, proxy};
 use crate::report::figures::{Column, Report, number};
 
 /// The results so far.
@@ -60,6 +61,9 @@ impl<'a> Page<'a> {
             "cost" => costs::of_the_set(&store.results::<Vec<_>>(step)?),
             "rates" => costs::rates(&store.results::<Vec<_>>(step)?, label, SYSTEMS.len()),
             "own-rate" => costs::rates(&store.results::<Vec<_>>(step)?, label, 1),
+            "durable" => costs::durable_rates(&store.results::<Vec<_>>(step)?, words),
+            "pauses" => costs::table(&store.results::<Series>(step)?.table()),
+            "proxy" => costs::table(&proxy::table(&store.results::<Vec<_>>(step)?)),
             "libraries" => costs::table(&clients::summary(&store.results::<Vec<_>>(step)?)),
             "speed" => costs::speed(&store.results::<Vec<_>>(step)?, label),
             "wide" => costs::worst_rows(&store.results::<Vec<_>>(step)?),

@@ -28,7 +28,8 @@ use tokio::process::{Child, Command};
 use super::template::Step;
 use super::{Options, SYSTEMS, read, write};
 
-pub const PROGRAMS: [&str; 4] = ["redoubt-node", "redoubt-sentinel", "redoubt-vip-hook", "redoubtctl"];
+pub const PROGRAMS: [&str; 5] =
+    ["redoubt-node", "redoubt-sentinel", "redoubt-vip-hook", "redoubtctl", "redoubt-proxy"];
 const STEP_LIMIT: Duration = Duration::from_secs(30 * 60);
 /// Larger data files are removed when their step is done. With a million keys, they would take many gigabytes.
 const KEPT_BYTES: u64 = 5 << 20;

@@ -205,6 +205,40 @@ async fn a_missing_figure_is_an_error() {
     }
 }
 
+#[tokio::test]
+async fn redoubt_stands_beside_the_peers_with_either_policy() {
+    let (it, mut samples) = (Repository::new(), Vec::new());
+    for (system, rate) in [("redoubt-node", 1), (SYSTEMS[1], 2), (SYSTEMS[2], 3)] {
+        for (is_durable, per_second) in [(true, rate), (false, 10 * rate)] {
+            samples.push(json!({
+                "system": system, "version": "", "is_peer": rate > 1, "is_durable": is_durable, "load": "one client",
+                "round": 1, "per_second": per_second, "p50_ms": 1, "p99_ms": 1
+            }));
+        }
+    }
+    write_json(&it.path("rates.json"), &samples).unwrap();
+    let places = "{{run durable/rates bench durable --also …}}
+{{durable durable/rates always everysec one client}}; {{durable durable/rates always always one client}}";
+    it.put(template::PAGE, &format!("{TEMPLATE}{places}"));
+    it.run("").await.unwrap();
+    assert!(it.text("docs/figures.md").ends_with("\n1 | 20 | 30; 1 | 2 | 3"));
+}
+
+#[test]
+fn the_lab_accepts_the_commands_of_the_real_template() {
+    for step in template::steps(&Path::new(env!("CARGO_MANIFEST_DIR")).join("..")).unwrap() {
+        let mut words = Vec::from_iter(step.words.iter().map(String::as_str));
+        if words.ends_with(&["…"]) {
+            words.truncate(words.len() - 2);
+        }
+        words.insert(0, "redoubt-lab");
+        words.extend([if step.is_comparison() { "--out" } else { "--json" }, "results"]);
+        if let Err(error) = crate::command().try_get_matches_from(words) {
+            panic!("{}: {error}", step.name);
+        }
+    }
+}
+
 #[test]
 fn the_real_templates_name_only_their_steps_and_leave_the_settings_of_init_alone() {
     let (it, root) = (Repository::new(), Path::new(env!("CARGO_MANIFEST_DIR")).join(".."));
