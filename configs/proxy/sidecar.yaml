@@ -1,4 +1,26 @@
-# An application with redoubt-proxy in its pod. docs/proxy.md says how to make the Secret.
+# An application with redoubt-proxy in its pod, beside the chart's release `redoubt`. See docs/proxy.md.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: redoubt-proxy
+data:
+  proxy.conf: |
+    port 6379
+
+    # Each of the release's pods has a Service of its name. For a cluster of one shard, replace these
+    # four lines by one such as `cluster-node redoubt-shard0-0 6379` for each pod.
+    master-name mymaster
+    sentinel redoubt-0 26379
+    sentinel redoubt-1 26379
+    sentinel redoubt-2 26379
+    lookup-user application
+    lookup-password-file password
+
+    # Leave these out if `tls.enabled` is false. The name is `tls.peerName`.
+    tls yes
+    tls-ca-cert-file ca.crt
+    tls-expected-peer-name member.redoubt.internal
+---
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -39,9 +61,14 @@ spec:
           env:
             - name: REDIS_PASSWORD
               valueFrom:
-                secretKeyRef: {name: redoubt-proxy, key: password}
+                secretKeyRef: {name: redoubt-application, key: password}
             - name: REDIS_URL
               value: redis://application:$(REDIS_PASSWORD)@127.0.0.1:6379
       volumes:
         - name: redoubt-proxy
-          secret: {secretName: redoubt-proxy, defaultMode: 288}
+          projected:
+            defaultMode: 288
+            sources:
+              - configMap: {name: redoubt-proxy}
+              # With `auth.existingSecret` or `tls.existingSecret`, `helm get notes` says where `password` and `ca.crt` are.
+              - secret: {name: redoubt-application}

@@ -79,7 +79,7 @@ fi
 %postun
 # The data, the logs, the files in /etc/redoubt and the users stay.
 if [ "$1" = 0 ]; then
-    find /etc/systemd/system -lname '*/lib/systemd/system/redoubt-*' ! -name redoubt-proxy.service -delete
+    find /etc/systemd/system -lname '*/lib/systemd/system/redoubt-*' ! -name 'redoubt-proxy@*' -delete
     rm -rf /var/lib/redoubt-deploy /var/lib/redoubt-rpms /etc/systemd/system/redoubt-.service.d/on-trial.conf
     rm -f /etc/systemd/system/redoubt-archive*.service.d/store.conf
     rmdir /etc/systemd/system/redoubt-archive*.service.d 2>/dev/null || true
@@ -91,14 +91,17 @@ systemd-sysusers redoubt-proxy.conf || exit 1
 [ ! -d /run/systemd/system ] || systemctl daemon-reload || true
 
 %preun proxy
-[ "$1" != 0 ] || [ ! -d /run/systemd/system ] || systemctl disable --now redoubt-proxy.service || true
+if [ "$1" = 0 ]; then
+    [ ! -d /run/systemd/system ] || systemctl stop 'redoubt-proxy@*.service' || true
+    find /etc/systemd/system -lname '*/lib/systemd/system/redoubt-proxy@.service' -delete || true
+fi
 
 %files
 %program redoubt-node
 %program redoubt-sentinel
 %program redoubt-vip-hook
 /usr/lib/systemd/system/*
-%exclude /usr/lib/systemd/system/redoubt-proxy.service
+%exclude /usr/lib/systemd/system/redoubt-proxy@.service
 /usr/lib/sysusers.d/redoubt.conf
 /usr/lib/tmpfiles.d/*
 /usr/libexec/redoubt
@@ -110,7 +113,7 @@ systemd-sysusers redoubt-proxy.conf || exit 1
 
 %files proxy
 %program redoubt-proxy
-/usr/lib/systemd/system/redoubt-proxy.service
+/usr/lib/systemd/system/redoubt-proxy@.service
 /usr/lib/sysusers.d/redoubt-proxy.conf
 %license /usr/share/doc/redoubt-proxy
 

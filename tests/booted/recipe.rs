@@ -132,6 +132,11 @@ async fn sentinels() {
     site.follow(START, "Before you rely on it").await;
     site.desk("sudo apt install -y /usr/local/src/packages/redoubt-proxy_*.deb").await;
     site.with_proxy("sudo ");
+    // A second proxy comes and goes beside the first.
+    site.desk("sudo cp -a /etc/redoubt-proxy/mymaster /etc/redoubt-proxy/second").await;
+    site.desk("sudo sed -i 's/^port 6379/port 6380/' /etc/redoubt-proxy/second/proxy.conf").await;
+    site.desk("sudo systemctl start redoubt-proxy@second && sudo systemctl stop redoubt-proxy@second").await;
+    site.desk("test -d /run/redoubt-proxy").await;
     let visits: u64 = site.with_proxy("REDISCLI_AUTH").trim().parse().unwrap();
     site.terminals[1].run("systemctl is-enabled redoubt-backup.timer").await;
     let nightly = section("docs/backups.md", "Every night");

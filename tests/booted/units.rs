@@ -18,7 +18,7 @@ const EXPOSURE: [(&str, &str); 7] = [
     ("redoubt-archive@6379.service", "20"),
     ("redoubt-backup.service", "20"),
     ("redoubt-node@6379.service", "20"),
-    ("redoubt-proxy.service", "20"),
+    ("redoubt-proxy@6379.service", "20"),
     ("redoubt-sentinel.service", "20"),
     ("redoubt-vip-agent.service", "25"),
 ];

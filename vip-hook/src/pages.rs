@@ -87,7 +87,11 @@ fn proxy() -> Command {
         )
         .arg(check_config())
         .arg(directives("Directives that follow those of the file: --port 6400 --http-port 9122"))
-        .after_help(files("/etc/redoubt-proxy/proxy.conf", "the configuration of the service", "proxy"))
+        .after_help(files(
+            "/etc/redoubt-proxy/NAME/proxy.conf",
+            "the configuration of the service redoubt-proxy@NAME",
+            "proxy",
+        ))
 }
 
 fn program(name: &'static str, about: &'static str) -> Command {

@@ -105,6 +105,7 @@ impl Filler<'_> {
         let timeout_ms = blueprint.down_after_ms.max(LEAST_TIMEOUT_MS);
         match name {
             "master" => joined(blueprint.sentinels.iter().map(|sentinels| &sentinels.master_name), ""),
+            "port" => blueprint.ports[0].to_string(),
             "timeout_ms" => timeout_ms.to_string(),
             "timeout_secs" => (timeout_ms as f64 / 1000.0).to_string(),
             "silent_host_ms" => blueprint.silent_host_ms().unwrap_or(timeout_ms).to_string(),

@@ -57,6 +57,15 @@ fn each_group_sees_its_own_files_and_has_its_own_ports_and_logins() {
 }
 
 #[test]
+fn the_proxies_of_two_groups_fit_on_one_host() {
+    let folder = three_groups();
+    for (name, line) in [("queues", "\nport 6379\n"), ("cache", "\nport 6380\n")] {
+        let text = group(&folder, name).of_applications("proxy.conf").unwrap();
+        assert!(text.contains(line), "{text}");
+    }
+}
+
+#[test]
 fn the_tool_finds_the_groups_in_a_folder_and_takes_none_by_guess() {
     let folder = three_groups();
     let all = groups::around(Some(folder.path())).unwrap();
