@@ -72,15 +72,19 @@ impl<L: Leaf> Rope<L> {
 impl<L> Rope<L> {
     /// The number of branches above the rope's leaves.
     pub fn branch_count(&self) -> usize {
-        self.root.as_ref().map_or(0, Child::branch_count)
+        self.root.as_ref().map_or(0, |root| root.branch_count(self.height))
     }
 }
 
 impl<L> Child<L> {
-    fn branch_count(&self) -> usize {
+    /// Reads no leaf, since those are many.
+    fn branch_count(&self, height: u32) -> usize {
         match &*self.node {
             Node::Leaf(_) => 0,
-            Node::Branch(children) => 1 + children.iter().map(Child::branch_count).sum::<usize>(),
+            Node::Branch(_) if height == 1 => 1,
+            Node::Branch(children) => {
+                1 + children.iter().map(|child| child.branch_count(height - 1)).sum::<usize>()
+            }
         }
     }
 
