@@ -221,5 +221,8 @@ async fn a_recording_that_cannot_be_made_says_why_and_leaves_no_file() {
     record(".").await.ends(1, &["exists already"]);
     send(&server, "ACL SETUSER default -monitor").await;
     record("new").await.ends(1, &["NOPERM", "needs the command MONITOR"]);
+    let master = alone(&scratch, "master", &node(), &[]).await;
+    send(&server, &format!("REPLICAOF {} {}", master.addr().ip(), master.addr().port())).await;
+    record("new").await.ends(1, &["is a replica", &format!("Name the master, which is {}", master.addr())]);
     assert_eq!(folder.read_dir().unwrap().count(), 0);
 }

@@ -31,7 +31,7 @@ const TOP_COMMANDS: usize = 6;
 
 #[derive(Debug, Args)]
 pub struct Arguments {
-    /// A server, a Sentinel or a node of a cluster: HOST:PORT, a redis:// URL, or @FILE for a redoubtctl.conf
+    /// A master, a Sentinel or a node of a cluster: HOST:PORT, a redis:// URL, or @FILE for a redoubtctl.conf
     #[arg(value_name = "ADDRESS")]
     from: String,
     /// The new file for the recording, which has no key's name and no value
@@ -50,6 +50,7 @@ pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
         return Err(error!("ADDRESS names database {db}, and a recording has all of them. Leave /{db} out."));
     }
     let watch = Watch::prepare(&side)?;
+    watch.demand_masters()?;
     let _careful = interrupt::Careful::begin();
     let draft = draft_for(&args.file)?;
     ctl.out.say(watch.announcement(args.time));

@@ -20,7 +20,7 @@ use redoubt_admin::link::{Address, Link};
 use redoubt_admin::pauses::Ticker;
 use redoubt_admin::terminal::joined;
 use redoubt_admin::transfer::joined_thread;
-use redoubt_admin::{Result, error, interrupt, span};
+use redoubt_admin::{Result, error, interrupt, printable_error, span};
 use redoubt_engine::commands::COMMANDS;
 use redoubt_net::blocking::Connection;
 use redoubt_wire::commands::spec::CommandSpec;
@@ -123,6 +123,17 @@ impl<'a> Watch<'a> {
             return Err(error!("No master of {} has slots. Run `redoubtctl cluster check`.", side.name));
         }
         Ok(Watch { side, masters })
+    }
+
+    /// Fails if the address was that of a replica, which gets none of its master's reads.
+    pub fn demand_masters(&self) -> Result {
+        let Some((address, info)) = self.masters.iter().find(|(_, info)| !info.is_master()) else {
+            return Ok(());
+        };
+        Err(printable_error!(
+            "{address} is a replica, and does not see its master's reads. Name the master{}, or a Sentinel.",
+            joined(info.master().map(|master| format!(", which is {master}")), "")
+        ))
     }
 
     /// The line that says what a watch of this length does.
