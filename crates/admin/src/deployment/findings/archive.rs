@@ -3,7 +3,7 @@
 use super::Found;
 use super::Gravity::Risk;
 use crate::deployment::maintenance::span;
-use crate::deployment::{Deployment, Node};
+use crate::deployment::{Deployment, Member, Node};
 
 /// An archiver reports each second, but takes a while to find a new node.
 const SILENT_SECS: u64 = 30;
@@ -41,7 +41,8 @@ impl Deployment {
         lines.extend(
             self.last_backup().map(|backup| format!("The last backup is {} old.", span(backup.age_secs))),
         );
-        if lines.is_empty() && self.node_members().any(|node| node.info.backup_last_time.is_some()) {
+        let misses_them = |node: &Member| node.info.backup_last_time.is_some() && !node.info.insync_cache;
+        if lines.is_empty() && self.node_members().any(misses_them) {
             lines.push(
                 "No archive or backup is known, so a FLUSHALL cannot be undone (docs/backups.md).".into(),
             );
@@ -125,5 +126,15 @@ mod tests {
             );
             assert!(deployment.protection()[0].contains(sentence), "{:?}", deployment.protection());
         }
+    }
+
+    #[test]
+    fn a_cache_is_not_told_that_it_lacks_a_backup() {
+        let mut deployment = under_sentinels("abc", "abc");
+        deployment
+            .nodes
+            .iter_mut()
+            .for_each(|node| node.member.info.read("backup_last_time:0\ninsync_cache:1"));
+        assert_eq!(deployment.protection(), [""; 0]);
     }
 }

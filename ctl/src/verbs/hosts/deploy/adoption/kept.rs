@@ -18,8 +18,9 @@ use crate::folder::settings::{Line, Settings};
 use crate::folder::texts::ADOPTED_ADMINISTRATOR;
 use crate::folder::{files, includes, virtual_ip};
 
-/// The directives that the units and the folder decide. A `*` stands for any end.
-const DECIDED: &str = "aclfile appenddirname appendfilename appendfsync appendonly bind bind-source-addr \
+/// The directives that a node, the units and the folder decide. A `*` stands for any end.
+const DECIDED: &str = "dynamic-hz lazyfree-lazy-user-* replica-lazy-flush slave-lazy-flush \
+    aclfile appenddirname appendfilename appendfsync appendonly bind bind-source-addr \
     cluster-config-file cluster-enabled cluster-node-timeout config-read-only daemonize dbfilename dir disable-thp include logfile \
     masterauth masteruser maxmemory oom-score-adj* pidfile port proc-title-template rdb-del-sync-files repl-diskless-sync-delay \
     replicaof requirepass runtime-dir save set-proc-title supervised syslog-* target-sync-replicas tls-* unixsocket* user \

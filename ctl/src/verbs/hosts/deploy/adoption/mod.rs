@@ -425,9 +425,12 @@ fn describe(ctl: &Ctl, blueprint: &Blueprint, group: &RunningGroup) {
         "The group {name} is {kind}, on port {ports} of {}{address}.",
         joined(blueprint.data_hosts(), ", ")
     );
-    if !blueprint.is_cache {
-        text += " It gets an in-sync set, and has each write on disk before the reply.";
-    }
+    text += match blueprint.is_cache {
+        true => {
+            " It stays without an in-sync set and a disk, so a failover may lose writes, and a power cut empties it."
+        }
+        false => " It gets an in-sync set, and has each write on disk before the reply.",
+    };
     match (group.deployment.master_of(0).number("maxmemory"), blueprint.maxmemory) {
         (0, Some(limit)) => text += &format!(" It had no `maxmemory`, and gets {}.", memory_text(limit)),
         (0, None) => text += " Its memory stays unlimited, since a limit might evict keys or refuse writes.",
