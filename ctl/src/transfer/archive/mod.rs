@@ -104,8 +104,9 @@ fn load_found(file: Option<PathBuf>) -> Result<Settings> {
              `--config redoubt-hosts`, or --archive with a file that has the lines `url` and `secret`."
         )),
         Some(_) => Err(error!(
-            "No archive is set up: there is no {FILE} beside redoubtctl.conf. Pass --config with the folder of \
-             `init`, or --archive with a file that has the lines `url` and `secret`. To begin an archive, see `redoubtctl init --archive`."
+            "No archive is set up: there is no {FILE} beside redoubtctl.conf. `redoubtctl init --change FOLDER --archive URL` \
+             begins one, with --group for one of several groups. If there is one, pass --config with the folder of `init`, or \
+             --archive with a file that has the lines `url` and `secret`."
         )),
     }
 }

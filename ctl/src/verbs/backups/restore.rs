@@ -235,8 +235,13 @@ fn examine(ctl: &Ctl, deployment: &Deployment, args: &Arguments) -> Result<(Orig
     }
     if contents.keys() == 0 && args.chooses_keys() {
         return Err(error!(
-            "No key of {} is chosen. Check --match, --except, --db and --slots.",
-            origin.name
+            "No key of {} is chosen. Check --match, --except, --db and --slots{}.",
+            origin.name,
+            if args.source.is_some() {
+                ""
+            } else {
+                ", or look for an earlier flush that has deleted the keys"
+            }
         ));
     }
     if contents.keys() == 0 && contents.libraries.is_empty() {
@@ -350,7 +355,7 @@ fn plan(
         steps.push(format!("Of the {what} in {}, write those that are missing on {masters}.", origin.name));
     } else if args.chooses_keys() {
         let (keys, name) = (contents.keys(), &origin.name);
-        steps.push(format!("OVERWRITE on {masters} the {keys} chosen keys of {name}."));
+        steps.push(format!("OVERWRITE {keys} keys on {masters}, with the chosen ones of {name}."));
         if contents.expired > 0 {
             steps.push(format!(
                 "DELETE the {} chosen keys whose earlier values have expired by now.",
