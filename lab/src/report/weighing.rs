@@ -37,7 +37,12 @@ static AVAILABILITY: [Criterion; 2] = [
     Criterion { comes_first: true, ..lower(OUTAGE, "outage", "a shorter outage", 50.0) },
     Criterion {
         comes_first: true,
-        ..lower(ALONE, "time without a second copy", "less time without a second copy", 100.0)
+        ..lower(
+            ALONE,
+            "time without a second copy",
+            "less time in which an average key lacks a second copy",
+            100.0,
+        )
     },
 ];
 static OF_OWN_LOAD: [Criterion; 2] =

@@ -135,7 +135,7 @@ impl Scenarios {
             }
             text.directives.iter().for_each(|line| println!("  {line}"));
             println!(
-                "  {}{}",
+                "  the lab's own load: {}{}",
                 text.load,
                 if scenario.needs_hosts() { "; in network namespaces" } else { "" }
             );

@@ -103,7 +103,7 @@ fn the_time_without_a_second_copy_is_weighed_and_failed_requests_are_not() {
     };
     ends(
         &with(two(500, 500)),
-        "choose Sentinel mode, for less time without a second copy (26 ms against 2,631 ms).",
+        "choose Sentinel mode, for less time in which an average key lacks a second copy (26 ms against 2,631 ms).",
     );
     let (sentence, reasons) = judged(&with(two(900, 500)), None);
     assert!(
