@@ -14,6 +14,7 @@ use std::sync::Arc;
 
 use redoubt_values::steps::{Counted, step};
 use redoubt_wire::acl::User;
+use redoubt_wire::session::kill::ClientType;
 
 use super::Engine;
 use super::session::{Class, ClientId, Session};
@@ -28,7 +29,8 @@ pub(crate) const NO_CLIENT: ClientId = 0;
 /// All sessions but the one whose batch runs.
 #[derive(Debug, Default)]
 pub struct Sessions {
-    sessions: HashMap<ClientId, Box<Session>, ahash::RandomState>,
+    /// Each session with its kind, so that a search for one kind reads no other session. That of `lent` may be outdated.
+    sessions: HashMap<ClientId, (ClientType, Box<Session>), ahash::RandomState>,
     next_id: ClientId,
     /// The local address of the newest connection, which most others share.
     laddr: Arc<str>,
@@ -156,13 +158,13 @@ impl Sessions {
     pub fn put(&mut self, mut session: Box<Session>) {
         session.renewals_seen = self.renewals.count;
         self.census.add(&session);
-        self.sessions.insert(session.id, session);
+        self.sessions.insert(session.id, (session.kind(), session));
     }
 
     /// Removes a session from the registry, for its batch or permanently.
     pub fn take(&mut self, id: ClientId) -> Option<Box<Session>> {
         self.count_lent();
-        let mut session = self.sessions.remove(&id)?;
+        let (_, mut session) = self.sessions.remove(&id)?;
         self.census.subtract(&session);
         self.renewals.apply(&mut session);
         Some(session)
@@ -181,13 +183,13 @@ impl Sessions {
 
     /// The session with this id.
     pub fn get(&self, id: ClientId) -> Option<&Session> {
-        self.sessions.get(&id).map(|s| &**s)
+        self.sessions.get(&id).map(|(_, session)| &**session)
     }
 
     /// The session with this id, mutably.
     pub fn get_mut(&mut self, id: ClientId) -> Option<&mut Session> {
         self.count_lent();
-        let session = self.sessions.get_mut(&id)?;
+        let (_, session) = self.sessions.get_mut(&id)?;
         self.census.subtract(session);
         self.renewals.apply(session);
         self.lent = Some(id);
@@ -196,7 +198,8 @@ impl Sessions {
 
     #[inline]
     fn count_lent(&mut self) {
-        if let Some(session) = self.lent.take().and_then(|id| self.sessions.get(&id)) {
+        if let Some((kind, session)) = self.lent.take().and_then(|id| self.sessions.get_mut(&id)) {
+            *kind = session.kind();
             self.census.add(session);
         }
     }
@@ -219,7 +222,8 @@ impl Sessions {
         if now_ms.saturating_sub(self.period_began_ms) >= PEAK_PERIOD_MS {
             let mut census = Census::default();
             // This pass over all sessions also lets go of the changed users.
-            for session in self.sessions.values_mut() {
+            for (kind, session) in self.sessions.values_mut() {
+                *kind = session.kind();
                 self.renewals.apply(session);
                 census.add(session);
             }
@@ -246,7 +250,14 @@ impl Sessions {
 
     /// All sessions in the registry, in no order.
     pub fn iter(&self) -> impl Iterator<Item = &Session> {
-        self.sessions.values().inspect(|_| step()).map(|s| &**s)
+        self.sessions.values().inspect(|_| step()).map(|(_, session)| &**session)
+    }
+
+    /// The sessions that may be of this kind, or else all, in no order.
+    pub fn of_kind(&self, wanted: Option<ClientType>) -> impl Iterator<Item = &Session> {
+        let may_be = move |id, kind| wanted.is_none_or(|wanted| kind == wanted) || self.lent == Some(id);
+        let found = self.sessions.iter().filter(move |(id, (kind, _))| may_be(**id, *kind));
+        found.inspect(|_| step()).map(|(_, (_, session))| &**session)
     }
 
     /// How many sessions the registry holds.
@@ -350,6 +361,21 @@ mod tests {
         let clients: Vec<_> = (0..count).map(|_| h.connect()).collect();
         clients.iter().for_each(|client| drop(h.run_as(*client, &line.replace("{}", &client.to_string()))));
         (h, clients)
+    }
+
+    #[test]
+    fn a_search_for_a_kind_reads_no_other_session_and_follows_changes() {
+        let (mut h, clients) = crowd(50, "PING");
+        h.run_as(clients[0], "SUBSCRIBE a");
+        let sessions = &mut h.engine.clients.sessions;
+        let found = |sessions: &Sessions, kind| Vec::from_iter(sessions.of_kind(Some(kind)).map(|it| it.id));
+        sessions.get_mut(clients[1]).expect("it is connected").class = Class::Replica;
+        assert_eq!(found(sessions, ClientType::Replica), [clients[1]]);
+        sessions.get_mut(clients[2]).expect("it is connected").class = Class::Master;
+        sessions.age_peaks(u64::MAX);
+        assert_eq!(found(sessions, ClientType::Pubsub), [clients[0]]);
+        assert_eq!(found(sessions, ClientType::Replica), [clients[1]]);
+        assert_eq!(found(sessions, ClientType::Master), [clients[2]]);
     }
 
     #[test]

@@ -12,6 +12,7 @@ use redoubt_replication::options::ReplicaOptions;
 use redoubt_replication::sessions::Binding;
 use redoubt_wire::acl::User;
 use redoubt_wire::resp::reply::Protocol;
+use redoubt_wire::session::kill::ClientType;
 use redoubt_wire::session::tracking::Tracking;
 pub use redoubt_wire::session::{Library, ReplyMode};
 
@@ -339,6 +340,17 @@ impl Session {
     #[inline]
     pub fn in_pubsub(&self) -> bool {
         !self.channels.is_empty() || !self.patterns.is_empty() || !self.shard_channels.is_empty()
+    }
+
+    /// The kind of the client, as CLIENT LIST and CLIENT KILL name it.
+    #[inline]
+    pub fn kind(&self) -> ClientType {
+        match self.class {
+            Class::Master => ClientType::Master,
+            Class::Replica => ClientType::Replica,
+            Class::Normal if self.in_pubsub() => ClientType::Pubsub,
+            Class::Normal => ClientType::Normal,
+        }
     }
 
     /// The client's output buffer limit. Redis counts monitors among the normal clients.

@@ -18,7 +18,7 @@ impl ClientHost for Caller<'_> {
 
     const SPEC: &'static CommandSpec = &CLIENT;
 
-    fn clients(&self) -> Vec<&Client> {
+    fn clients(&self, _: Option<ClientType>) -> Vec<&Client> {
         self.driver.clients.all.values().collect()
     }
 

@@ -4,7 +4,6 @@
 
 use redoubt_wire::resp::reply::Reply;
 use redoubt_wire::session::client;
-use redoubt_wire::session::kill::ClientType;
 use redoubt_wire::session::line::{Candidate, ClientLine, Letters};
 use redoubt_wire::session::options::on_or_off;
 use redoubt_wire::session::tracking::Tracking;
@@ -84,12 +83,7 @@ pub(super) fn candidate(s: &Session, now_ms: i64) -> Candidate<'_> {
     let (library, tracking) = (s.library.as_deref(), s.tracking.as_deref());
     Candidate {
         id: s.id,
-        kind: match s.class {
-            Class::Master => ClientType::Master,
-            Class::Replica => ClientType::Replica,
-            Class::Normal if s.in_pubsub() => ClientType::Pubsub,
-            Class::Normal => ClientType::Normal,
-        },
+        kind: s.kind(),
         addr: &s.addr,
         laddr: &s.laddr,
         name: &s.name,

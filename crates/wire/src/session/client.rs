@@ -1,6 +1,6 @@
 //! CLIENT: the subcommands that a node and a Sentinel both have.
 
-use super::kill::{Filter, Known, NO_ID};
+use super::kill::{ClientType, Filter, Known, NO_ID};
 use super::line::{Candidate, ClientLine};
 use super::options::{BAD_NAME, LibraryField, PauseRequest, UnblockRequest, is_printable, on_or_off};
 use super::tracking::{PrefixChange, Tracking};
@@ -19,8 +19,8 @@ pub trait ClientHost: Host {
     /// The spec of the program's CLIENT command. HELP lists its subcommands, and only a node has NO-TOUCH.
     const SPEC: &'static CommandSpec;
 
-    /// All connections in any order, the caller's included.
-    fn clients(&self) -> Vec<&Self::Client>;
+    /// All connections in any order, the caller's included. With a `kind`, those of other kinds may be left out.
+    fn clients(&self, kind: Option<ClientType>) -> Vec<&Self::Client>;
 
     /// The connection with this client id, which may be the caller's.
     fn client(&self, id: u64) -> Option<&Self::Client>;
@@ -152,7 +152,7 @@ fn listed<'h, H: ClientHost>(host: &'h H, words: &[&[u8]]) -> Result<Vec<&'h H::
 fn selected<'h, H: ClientHost>(host: &'h H, filter: &Filter<'_>) -> Vec<&'h H::Client> {
     let mut clients = match filter.ids() {
         Some(ids) => ids.iter().filter_map(|id| host.client(*id)).collect(),
-        None => host.clients(),
+        None => host.clients(filter.kind()),
     };
     filter.retain(
         &mut clients,

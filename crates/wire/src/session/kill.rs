@@ -152,6 +152,14 @@ impl<'a> Filter<'a> {
         })
     }
 
+    /// The only kind of client that can match, if the filter names one.
+    pub fn kind(&self) -> Option<ClientType> {
+        self.tests.iter().find_map(|(name, test)| match test {
+            Test::Kind(kind) if name == "type" => Some(*kind),
+            _ => None,
+        })
+    }
+
     /// Keeps the `clients` that match the filter. `own` is the id of the caller.
     ///
     /// Each test has a loop of its own. If `candidate` is inlined there, the loop reads only the field that it compares,

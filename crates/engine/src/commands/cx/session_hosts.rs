@@ -7,6 +7,7 @@ use redoubt_wire::acl::{Change, Denied, Log, User, Users};
 use redoubt_wire::resp::reply::Protocol;
 use redoubt_wire::session::acl::AclHost;
 use redoubt_wire::session::client::ClientHost;
+use redoubt_wire::session::kill::ClientType;
 use redoubt_wire::session::line::{Candidate, ClientLine};
 use redoubt_wire::session::login::LoginHost;
 use redoubt_wire::session::options::{PauseRequest, UnblockRequest};
@@ -74,8 +75,8 @@ impl ClientHost for Cx<'_> {
 
     const SPEC: &'static CommandSpec = &table::CLIENT;
 
-    fn clients(&self) -> Vec<&Session> {
-        self.engine.clients.sessions.iter().chain([&*self.session]).collect()
+    fn clients(&self, kind: Option<ClientType>) -> Vec<&Session> {
+        self.engine.clients.sessions.of_kind(kind).chain([&*self.session]).collect()
     }
 
     fn client(&self, id: ClientId) -> Option<&Session> {
