@@ -248,16 +248,14 @@ impl Copy {
     /// Writes the repeated bytes at `at`. It may change some bytes behind them.
     #[inline]
     fn run(&self, out: &mut [u8], mut at: usize) -> Option<()> {
-        /// A copy of this fixed size needs no call, and most need only one.
+        /// Most copies are no longer than this.
         const SHORT: usize = 16;
         let (from, end) = (at.checked_sub(self.distance)?, at + self.length);
         if end > out.len() {
             return None;
         }
-        if self.length.min(SHORT) <= self.distance && end + SHORT <= out.len() {
-            for done in (0..self.length).step_by(SHORT) {
-                out.copy_within(from + done..from + done + SHORT, at + done);
-            }
+        if self.length <= SHORT.min(self.distance) && at + SHORT <= out.len() {
+            out.copy_within(from..from + SHORT, at);
             return Some(());
         }
         // A back-reference that overlaps its own output repeats what is there, so the copied length doubles with every

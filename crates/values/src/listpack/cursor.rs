@@ -35,7 +35,7 @@ impl<'a> Cursor<'a> {
     }
 
     /// Moves the cursor forward over `elements` elements, or to the end.
-    #[inline]
+    #[inline(always)]
     pub fn skip(&mut self, elements: usize) {
         for _ in 0..elements {
             if self.at_end() {

@@ -68,6 +68,8 @@ impl Node {
     }
 
     /// Builds a node from a file's data, after checking every element.
+    // By itself, its loop has the registers that it needs.
+    #[inline(never)]
     pub fn from_parts(id: StreamId, pack: ListPack) -> Result<Node, Corrupt> {
         let corrupt = |what| Corrupt { structure: "stream node", at: 0, what };
         let (mut cursor, total) = (pack.cursor(), pack.len());
