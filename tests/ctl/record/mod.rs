@@ -224,5 +224,11 @@ async fn a_recording_that_cannot_be_made_says_why_and_leaves_no_file() {
     let master = alone(&scratch, "master", &node(), &[]).await;
     send(&server, &format!("REPLICAOF {} {}", master.addr().ip(), master.addr().port())).await;
     record("new").await.ends(1, &["is a replica", &format!("Name the master, which is {}", master.addr())]);
+
+    let (config, file) = (master.dir().join("redoubtctl.conf"), folder.join("new"));
+    std::fs::write(&config, format!("address {}\nuser nobody\npassword wrong\n", master.addr())).unwrap();
+    send(&master, "CONFIG SET requirepass secret").await;
+    let without_address = ["record", file.to_str().unwrap(), "--config", config.to_str().unwrap()];
+    ctl(without_address).await.ends(1, &["WRONGPASS", "pass --user too"]);
     assert_eq!(folder.read_dir().unwrap().count(), 0);
 }

@@ -336,7 +336,13 @@ impl Link {
         if reply.error_text().is_none() {
             return Ok(reply);
         }
-        let hint = if is_error(&reply, "NOAUTH") { " Pass the password: see --help." } else { "" };
+        let hint = if is_error(&reply, "NOAUTH") {
+            " Pass the password: see --help."
+        } else if is_error(&reply, "WRONGPASS") {
+            " REDISCLI_AUTH overrides the password of a redoubtctl.conf, but not its user: unset it, or pass --user too."
+        } else {
+            ""
+        };
         let said = format!("Node {} replied with error: {}{hint}", self.address, text(&reply));
         Err(Error::new(Kind::Reply(text(&reply)), said))
     }

@@ -30,10 +30,12 @@ use crate::transfer::sides;
 const TOP_COMMANDS: usize = 6;
 
 #[derive(Debug, Args)]
+#[command(allow_missing_positional = true)]
 pub struct Arguments {
-    /// A master, a Sentinel or a node of a cluster: HOST:PORT, a redis:// URL, or @FILE for a redoubtctl.conf
+    /// A master, a Sentinel or a node of a cluster: HOST:PORT, a redis:// URL, or @FILE for a redoubtctl.conf [default: the
+    /// deployment of --config]
     #[arg(value_name = "ADDRESS")]
-    from: String,
+    address: Option<String>,
     /// The new file for the recording, which has no key's name and no value
     #[arg(value_parser = no_url::<PathBuf>)]
     file: PathBuf,
@@ -45,7 +47,7 @@ pub struct Arguments {
 pub fn run(ctl: &Ctl, args: &Arguments) -> Result {
     // This comes first, since a side starts a thread, and any thread could take the signal.
     let _unsuspended = Unsuspended::begin();
-    let side = sides::only(ctl, Some(&args.from))?;
+    let side = sides::only(ctl, args.address.as_deref())?;
     if let Some(db @ 1..) = side.database {
         return Err(error!("ADDRESS names database {db}, and a recording has all of them. Leave /{db} out."));
     }
