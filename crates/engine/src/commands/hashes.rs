@@ -202,9 +202,10 @@ impl Part {
             Part::Both => reply.map(hash.len() - expired),
             _ => reply.array(hash.len() - expired),
         }
-        for (field, value) in hash.iter() {
+        // Unlike `for`, this gives each encoding a loop of its own.
+        hash.iter().for_each(|(field, value)| {
             if expired > 0 && field.with_bytes(|field| hash.is_expired(field, now_ms)) {
-                continue;
+                return;
             }
             if self != Part::Values {
                 reply_entry(field, reply);
@@ -212,7 +213,7 @@ impl Part {
             if self != Part::Fields {
                 reply_entry(value, reply);
             }
-        }
+        });
     }
 }
 
