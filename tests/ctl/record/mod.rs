@@ -229,6 +229,7 @@ async fn a_recording_that_cannot_be_made_says_why_and_leaves_no_file() {
     std::fs::write(&config, format!("address {}\nuser nobody\npassword wrong\n", master.addr())).unwrap();
     send(&master, "CONFIG SET requirepass secret").await;
     let without_address = ["record", file.to_str().unwrap(), "--config", config.to_str().unwrap()];
-    ctl(without_address).await.ends(1, &["WRONGPASS", "pass --user too"]);
+    let with_variable = crate::run(program().args(without_address).env("REDISCLI_AUTH", "secret")).await;
+    with_variable.ends(1, &["WRONGPASS", "The user was nobody, with the password in REDISCLI_AUTH"]);
     assert_eq!(folder.read_dir().unwrap().count(), 0);
 }

@@ -93,11 +93,11 @@ impl Dialer {
             if reply.error_text().is_none() {
                 return Ok(link);
             }
-            refusal.get_or_insert(reply);
+            refusal.get_or_insert((login, reply));
         }
         match refusal {
-            Some(refusal) if is_error(&link.try_call("PING")?, "NOAUTH") => {
-                link.accept(refusal).map(|_| link)
+            Some((login, refusal)) if is_error(&link.try_call("PING")?, "NOAUTH") => {
+                link.accept_login(login, refusal).map(|_| link)
             }
             _ => Ok(link),
         }

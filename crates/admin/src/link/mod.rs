@@ -195,9 +195,21 @@ impl Link {
         let (stream, renewal) = (RefCell::new(Some(stream)), RefCell::new(Some(renewal)));
         let link = Link { address: address.clone(), ip, stream, may_want_tls, renewal, watched: None };
         if login.password.is_some() {
-            link.accept(link.log_in(login)?)?;
+            link.accept_login(login, link.log_in(login)?)?;
         }
         Ok(link)
+    }
+
+    /// Like [`Self::accept`], for the reply to `login`. The environment's password may have met a file's user.
+    fn accept_login(&self, login: &Login, reply: Value) -> Result<Value> {
+        self.accept(reply).map_err(|error| match &login.user {
+            Some(user) if error.is_reply("WRONGPASS") && login.password == std::env::var("REDISCLI_AUTH").ok() => {
+                error.reword(|said| {
+                    format!("{said} The user was {user}, with the password in REDISCLI_AUTH. Unset that, or pass its --user.")
+                })
+            }
+            _ => error,
+        })
     }
 
     /// Sends AUTH, and returns its reply.
@@ -336,13 +348,7 @@ impl Link {
         if reply.error_text().is_none() {
             return Ok(reply);
         }
-        let hint = if is_error(&reply, "NOAUTH") {
-            " Pass the password: see --help."
-        } else if is_error(&reply, "WRONGPASS") {
-            " REDISCLI_AUTH overrides the password of a redoubtctl.conf, but not its user: unset it, or pass --user too."
-        } else {
-            ""
-        };
+        let hint = if is_error(&reply, "NOAUTH") { " Pass the password: see --help." } else { "" };
         let said = format!("Node {} replied with error: {}{hint}", self.address, text(&reply));
         Err(Error::new(Kind::Reply(text(&reply)), said))
     }

@@ -355,7 +355,7 @@ fn plan(
         steps.push(format!("Of the {what} in {}, write those that are missing on {masters}.", origin.name));
     } else if args.chooses_keys() {
         let (keys, name) = (contents.keys(), &origin.name);
-        steps.push(format!("OVERWRITE {keys} keys on {masters}, with the chosen ones of {name}."));
+        steps.push(format!("OVERWRITE up to {keys} keys on {masters}, with the chosen ones of {name}."));
         if contents.expired > 0 {
             steps.push(format!(
                 "DELETE the {} chosen keys whose earlier values have expired by now.",
